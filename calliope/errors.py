@@ -1,7 +1,7 @@
 """The errors of `calliope`, as a tree in the order in which `except` clauses need them.
 
     CalliopeError
-    ├── ExpectedVersionError          another writer was first: load the stream again and decide again
+    ├── ExpectedVersionError          a concurrency conflict: load the stream again and decide again
     ├── ConditionFailedError          an event matches the condition: read again and decide again
     ├── StreamKindError               a stream is either plain or replicated
     ├── AggregateClosedError          the stream was archived or closed, so its aggregate cannot begin again
@@ -15,7 +15,7 @@
     │   └── UnreadableEventError      a stored event cannot be read; it is never skipped:
     │       ├── UnknownEventTypeError     no class is known for the stored type
     │       ├── MissingUpcasterError      no upcaster converts the stored version
-    │       ├── MissingKeyError           the store of keys has no key for its personal data
+    │       ├── MissingKeyError           the key store has no key for its personal data
     │       └── EventDecodingError        the stored payload does not fit its class
     └── JournalError                  the journal as a whole
         ├── JournalClosedError        it is closed, or a forked process uses its parent's journal
@@ -81,7 +81,7 @@ class CalliopeError(Exception):
 
 
 class ExpectedVersionError(CalliopeError):
-    """The stream has another version than `persist` expected; nothing was written.
+    """An optimistic concurrency conflict: the stream has another version than expected; nothing was written.
 
     Attributes:
         stream_id: the stream.
@@ -244,7 +244,7 @@ class MissingUpcasterError(UnreadableEventError):
 
 
 class MissingKeyError(UnreadableEventError):
-    """The store of keys never had a key that an event needs: it is another store, or an old backup of it."""
+    """The key store never had a key that an event needs: it is another store, or an old backup of it."""
 
 
 class EventDecodingError(UnreadableEventError):

@@ -251,7 +251,7 @@ class Crdt(CrdtType):
         *,
         thorough: bool = False,
     ) -> Operation | None:
-        """Forget removed things at every replica. Only operations concurrent to their removal can still need them.
+        """Garbage-collect tombstones at every replica. Only operations concurrent to a removal can still need them.
 
         Call it with a version that every replica has applied; then it never changes the value. If you call it too
         early, replicas still agree, but a concurrent change that had not arrived wins over the removal, and items

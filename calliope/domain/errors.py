@@ -15,7 +15,7 @@ from calliope.errors import CalliopeError
 
 
 class ConflictError(CalliopeError):
-    """Other writers changed the aggregate during every attempt; nothing of the command was stored.
+    """Every attempt ended in an optimistic concurrency conflict; nothing of the command was stored.
 
     Attributes:
         stream_id: the aggregate's stream.

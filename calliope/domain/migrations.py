@@ -22,7 +22,7 @@ _STORES = {
     ),
     ("key", "secret"): ("format", "key"),
 }
-"""The tables of a journal and of a store of keys, by a table and a column that identify them in any schema."""
+"""The tables of a journal and of a key store, by a table and a column that identify them in any schema."""
 
 
 def alembic_filter(
@@ -30,7 +30,7 @@ def alembic_filter(
 ) -> Callable[[Any, str | None, str, bool, Any], bool]:
     """Return a function for the argument `include_object` of Alembic's `context.configure`.
 
-    It hides the tables of journals, of stores of keys, of rebuilds, and of all views whose projections have run in this
+    It hides the tables of journals, of key stores, of rebuilds, and of all views whose projections have run in this
     database. It reads the database only while Alembic generates a migration.
 
     Args:

@@ -25,7 +25,7 @@ from calliope.journal import Journal
 
 
 class ParkedEvents:
-    """Lists, retries and skips parked events and parked commands.
+    """The dead letter queue: lists, retries and skips parked events and parked commands.
 
     Args:
         journal: the journal. It must be open whenever this is used.

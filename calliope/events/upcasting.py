@@ -13,7 +13,7 @@ class UpcasterError(Exception):
 
 
 def upcast(event_class: type, *, from_version: int) -> Callable[[U], U]:
-    """Register a function that converts payloads of one schema version to the next one.
+    """Register an upcaster: a function that converts payloads of one schema version to the next one.
 
     The function takes and returns the payload as plain data (a dict of fields). It runs when an old event is read; the
     journal is never rewritten. Each function converts to the next version: `@event(version=3)` needs one function from

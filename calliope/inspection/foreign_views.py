@@ -1,4 +1,4 @@
-"""*Foreign views*: those that the store of keys lists for other journals.
+"""*Foreign views*: those that the key store lists for other journals.
 
 Such a journal may be unrelated, and erase its views itself. Or this journal has replaced it: a renumbered copy, an
 import and a replica that its peers have refilled all have a new id. Nothing tells these cases apart for certain, so a

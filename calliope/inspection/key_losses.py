@@ -1,4 +1,4 @@
-"""Find the keys that events need and the store of keys never had, and give them up so that readers continue."""
+"""Find the keys that events need and the key store never had, and give them up so that readers continue."""
 
 import re
 from contextlib import suppress
@@ -16,7 +16,7 @@ _KEY_ID = re.compile(f"[0-9a-fA-F]{{{2 * KEY_ID_BYTES}}}")
 
 
 async def lost_keys(journal: Journal) -> list[str]:
-    """Return the sorted ids of the keys that events need and the store of keys lacks, in hexadecimal digits.
+    """Return the sorted ids of the keys that events need and the key store lacks, in hexadecimal digits.
 
     This reads the whole journal, and the archive that it was opened with. On a replica, the list includes keys that
     another replica has not sent yet.

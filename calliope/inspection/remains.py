@@ -39,11 +39,11 @@ class Remains:
 
     Attributes:
         keys: how many of their keys exist. These people were not forgotten, or have returned.
-        key_error: why destroyed keys may still be in the files of the store of keys.
+        key_error: why destroyed keys may still be in the files of the key store.
         snapshots: the ids of the snapshots that may include them and can still be read.
         views: the views that may still have their data.
         replicas: the other replicas that have not confirmed that their keys and views are done.
-        lost_keys: how many keys the store of keys lacks. They may belong to these people, and exist elsewhere.
+        lost_keys: how many keys the key store lacks. They may belong to these people, and exist elsewhere.
         removed_replicas: removed replicas that never confirmed. They do not count, because nothing reaches them.
         lacks_archive: the journal was opened without its archive, whose events may need lost keys.
         doubts: what the journal cannot tell about a view, each with its remedy: one that is not running may have been

@@ -3,7 +3,7 @@
 The ids of the keys are written to the journal first, then the keys are destroyed. So if the process is killed in
 between, the next opening of the journal destroys them. It does the same with keys that come back with a backup.
 
-Views follow the record. A store of keys may have destroyed keys that the record lacks: another journal shares the
+Views follow the record. A key store may have destroyed keys that the record lacks: another journal shares the
 store, or this journal was restored. The journal then *adopts* these keys, as an erasure of unknown people.
 """
 
@@ -39,7 +39,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 @event("calliope.personal.forgotten")
 @dataclass(frozen=True)
 class KeysDestroyed:
-    """People were forgotten. Without the store of keys, the event does not say who.
+    """People were forgotten. Without the key store, the event does not say who.
 
     Attributes:
         keys: the ids of their keys, in hexadecimal digits.
@@ -140,7 +140,7 @@ class Erasures:
                 await self._stream.wait(number)
 
     async def forget(self, subjects: Collection[str]) -> int:
-        """Destroy the keys of people in this store of keys; return how many of them had one."""
+        """Destroy the keys of people in this key store; return how many of them had one."""
         count = 0
         for some in in_portions(sorted(subjects), KEYS_AT_ONCE - 1):  # each event names the people of its keys
             # A subject without a key is not recorded: it may be a mistake, such as an email address in place of an id.

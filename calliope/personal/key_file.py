@@ -1,4 +1,4 @@
-"""`KeyFile`: a store of keys in a file of SQLite.
+"""`KeyFile`: a key store in a file of SQLite.
 
     key       one row a key; a destroyed key has neither a subject nor a secret, a shared key has no subject
     erasing   has a row while destroyed keys may still be in the file

@@ -1,4 +1,4 @@
-"""What a store of keys must do, for programs that keep keys in a place of their own.
+"""What a key store must do, for programs that keep keys in a place of their own.
 
 A store has one key for each person, the *subject*, and remembers which keys were destroyed. It also has keys without a
 subject: those of replicated streams, whose people the journal knows. Its methods are called from worker

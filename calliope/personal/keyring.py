@@ -50,7 +50,7 @@ class Keyring:
     """Encrypts and decrypts with the keys of a store.
 
     Args:
-        open_store: opens the store of keys.
+        open_store: opens the key store.
         is_owner: whether the store is closed with the keyring.
         read_only: whether keys that must not exist are only ignored, not destroyed.
         now: measures seconds.
@@ -366,7 +366,7 @@ def keyring_of(keys: str | os.PathLike[str] | KeyStore, *, read_only: bool) -> K
     """Return the keyring for the argument `keys` of `Journal.open`.
 
     Raises:
-        TypeError, ValueError: it is neither a path, a URL of PostgreSQL, nor a store of keys.
+        TypeError, ValueError: it is neither a path, a URL of PostgreSQL, nor a key store.
     """
     if isinstance(keys, (str, os.PathLike)):
         return Keyring(_opener(keys, create=not read_only), is_owner=True, read_only=read_only)

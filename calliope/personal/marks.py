@@ -47,7 +47,7 @@ _EMPTY: dict[type, Any] = {
 
 
 class Personal:
-    """Marks a field as personal data: `email: Annotated[str, Personal("customer_id")]`.
+    """Marks a field as personal data, for crypto-shredding: `email: Annotated[str, Personal("customer_id")]`.
 
     Args:
         subjects: the fields of the same class that say whose data it is. Each is a text, a number, a UUID, or a list of

@@ -1,6 +1,6 @@
 """`ViewList`: the views that have had personal data of a journal. It is kept with the keys, apart from backups.
 
-Every store of keys can add a value under an id, unless the id is taken. So the list is made of keys without a subject:
+Every key store can add a value under an id, unless the id is taken. So the list is made of keys without a subject:
 
     entry   id: a digest of the journal's id and a number from 0. Secret: the length and the digest of a text
     piece   id: a digest of an entry's secret and an offset. Secret: the 32 bytes of the text from there

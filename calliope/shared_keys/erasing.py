@@ -3,7 +3,7 @@
 It takes the same steps as a local `forget`, so views, snapshots and other processes follow in the same way.
 
 The keys of plain streams never leave their replica, and the ledger does not know them. A notice destroys them too, but
-only once: the person may return. For this, the store of keys remembers the id of the notice like a destroyed key.
+only once: the person may return. For this, the key store remembers the id of the notice like a destroyed key.
 """
 
 from calliope.personal.forgetting import Erasures

@@ -1,6 +1,6 @@
 """The events of the replicated stream `calliope:keys`. Every replica passes them on, also one that cannot read them.
 
-A replica with a store of keys has a *receiver*: an X25519 key pair whose private key is only in that store. Keys of
+A replica with a key store has a *receiver*: an X25519 key pair whose private key is only in that store. Keys of
 people enter the stream only in *envelopes*, each encrypted for one receiver.
 
 1. A writer records a new key, and its envelopes for all known receivers, before the first event that needs it.
@@ -73,9 +73,9 @@ class PeopleForgotten(Struct, frozen=True, tag="forgotten"):
 
 
 class NoticesDone(Struct, frozen=True, tag="done"):
-    """A replica has carried out notices, in its store of keys and in all of its views.
+    """A replica has carried out notices, in its key store and in all of its views.
 
-    Without notices, it only says that the replica has a store of keys, and so must confirm notices.
+    Without notices, it only says that the replica has a key store, and so must confirm notices.
     """
 
     replica_id: str

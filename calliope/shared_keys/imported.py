@@ -1,6 +1,6 @@
 """The shared keys of events that were exported from a replica and imported into this journal.
 
-An import makes every stream a plain one. The store of keys does not know whose these keys are, so `forget` looks them
+An import makes every stream a plain one. The key store does not know whose these keys are, so `forget` looks them
 up in the imported copy of `calliope:keys`.
 """
 

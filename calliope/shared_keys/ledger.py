@@ -45,7 +45,7 @@ class Ledger:
     Attributes:
         keys: the keys of people who are not forgotten.
         removed: the replicas that get no more keys.
-        missing: live keys that are not known to be in the store of keys. The caller removes those that are.
+        missing: live keys that are not known to be in the key store. The caller removes those that are.
         to_destroy: keys and receivers that must not exist. The caller removes those that it has destroyed.
         to_heed: notices. The caller removes those that it has carried out.
         people_of: the people of those keys in `to_destroy` that were live here. The caller clears it with that set.
@@ -106,7 +106,7 @@ class Ledger:
 
     @property
     def undone(self) -> dict[str, set[bytes]]:
-        """For each replica that has had a store of keys, removed ones too, the notices that it has not confirmed."""
+        """For each replica that has had a key store, removed ones too, the notices that it has not confirmed."""
         return self._undone
 
     @property
@@ -120,7 +120,7 @@ class Ledger:
         return [each for each in self._receivers.values() if each.replica_id not in self.removed]
 
     def is_newest(self, receiver: Receiver) -> bool:
-        """Return whether new keys go to this receiver. A replica that lost its store of keys has older ones too."""
+        """Return whether new keys go to this receiver. A replica that lost its key store has older ones too."""
         return self._newest[receiver.replica_id] == receiver.id
 
     def given_to(self, replica_ids: Collection[str]) -> set[bytes]:

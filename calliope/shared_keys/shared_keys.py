@@ -1,4 +1,4 @@
-"""`SharedKeys`: keeps the store of keys of one journal in step with the stream `calliope:keys`.
+"""`SharedKeys`: keeps the key store of one journal in step with the stream `calliope:keys`.
 
 Every process that opens the journal with its keys has one. Each step can be repeated, and processes can take the same
 step at the same time.
@@ -124,7 +124,7 @@ class SharedKeys:
         return count
 
     async def held(self, key_ids: Collection[bytes]) -> dict[bytes, bytes]:
-        """Return the secrets of those keys that the store of keys has."""
+        """Return the secrets of those keys that the key store has."""
         return {key_id: secret for key_id, secret in (await self.keyring.find(key_ids)).items() if secret is not None}
 
     def sent_to(self, receiver: Receiver, secrets: Mapping[bytes, bytes]) -> KeysSent:

@@ -2,7 +2,7 @@
 
 A writer never waits for another replica: if no key of a person is here, it makes one more.
 
-Invariant: a key is durable in the store of keys, and then in the ledger, before an event that needs it is written.
+Invariant: a key is durable in the key store, and then in the ledger, before an event that needs it is written.
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence

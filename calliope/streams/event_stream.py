@@ -77,7 +77,7 @@ class EventStream(Generic[E]):
             expected_version: the sequence number that the stream must have now; 0 means that it has no events.
             tags: one label or several, for all of the events, in addition to those that their classes declare.
             metadata: plain data for all of the events. `with_metadata` and `caused_by` add theirs to it.
-            event_id: identifies the request and becomes the id of the first event. If you persist again with the same
+            event_id: an idempotency key, and also the id of the first event. If you persist again with the same
                 id, you get the first reply and nothing is written. So a caller that lost its connection can safely
                 retry.
             unless: store nothing if an event of any stream matches this condition. A repeated event id is recognised

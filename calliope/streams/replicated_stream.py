@@ -108,7 +108,7 @@ class ReplicatedEventStream(Generic[E]):
                 no events here.
             tags: one label or several, for all of the events.
             metadata: plain data for all of the events. `with_metadata` and `caused_by` add theirs to it.
-            event_id: identifies the request and becomes the id of the first event. If this journal's stream already
+            event_id: an idempotency key, and also the id of the first event. If this journal's stream already
                 holds the id, `persist` returns the first reply and writes nothing.
             unless: a replicated stream cannot check a condition, and raises `TypeError` for one.
 

@@ -24,12 +24,12 @@ _GROUPS = {
         "ui": ("ui.serve_page", "Serve a web page with the events and what reacts to them."),
     },
     "Run views, processes and jobs": {
-        "lag": ("lag.show_lag", "Show how far each has come."),
+        "lag": ("lag.show_lag", "Show the lag of projections and sagas."),
         "jobs": ("jobs.show_jobs", "List the jobs with their next runs."),
-        "parked": ("parked.show_parked", "List the events that have failed."),
-        "retry": ("parked.retry", "Have a parked event handled again."),
+        "parked": ("parked.show_parked", "List the events that have failed (dead letters)."),
+        "retry": ("parked.retry", "Retry a parked event."),
         "skip": ("parked.skip", "Continue without a parked event."),
-        "rebuild": ("rebuild.rebuild", "Have a view built again from its first event."),
+        "rebuild": ("rebuild.rebuild", "Rebuild a read model from its first event."),
     },
     "Move events": {
         "import": ("import_log.import_log", "Import an event log."),
@@ -39,16 +39,16 @@ _GROUPS = {
     "Keep data safe": {
         "backup": ("backup.make_backup", "Save a journal while programs write."),
         "restore": ("backup.restore_backup", "Restore a backup."),
-        "verify": ("verify.verify", "Report whether a journal is whole."),
+        "verify": ("verify.verify", "Check a journal for corruption."),
     },
     "Remove data": {
         "archive": ("archive.archive", "Move old events to an archive."),
         "delete-stream": ("archive.delete_stream", "Delete a stream permanently."),
-        "forget": ("forget.forget", "Erase the personal data of a person."),
+        "forget": ("forget.forget", "Erase personal data by crypto-shredding."),
     },
     "Replicate": {
         "node": ("node.run_node", "Run a replica as a service."),
-        "hub": ("hub.hub", "Serve many spaces on one port, and manage their devices."),
+        "hub": ("hub.hub", "Serve a space for each tenant, and manage their devices."),
         "status": ("status.show_status", "Show the members and keys of a running node."),
         "repair": ("repair.command.repair", "Save what only the losing side of a fork has."),
     },

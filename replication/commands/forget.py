@@ -38,7 +38,7 @@ from replication.complaints import printable
     metavar="SECONDS",
     help="How long to wait until nothing remains. [default: 60, with --check 0]",
 )
-@click.option("--lost-keys", "lists", is_flag=True, help="List the keys that events need and the store of keys lacks.")
+@click.option("--lost-keys", "lists", is_flag=True, help="List the keys that events need and the key store lacks.")
 @click.option("--give-up-key", "key_ids", multiple=True, metavar="ID", help="Treat a lost key as destroyed, for ever.")
 @click.option("--give-up-view", "views", multiple=True, metavar="NAME", help="Stop waiting for a deleted view.")
 def forget(

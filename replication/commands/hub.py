@@ -66,7 +66,7 @@ class _ByJob(click.Group):
 
 @click.group("hub", cls=_ByJob)
 def hub() -> None:
-    """Serve many spaces on one port, and manage their devices.
+    """Serve a space for each tenant, and manage their devices.
 
     A space is a cluster with its own journal. A device joins it with a secret of its own, and gets nothing of other
     spaces. All commands work while the hub runs, and return when it has applied their change.

@@ -36,7 +36,7 @@ class OperationRequest(msgspec.Struct, forbid_unknown_fields=True):
             result is merged with later changes. The default is the current value.
         offsets: how indexes into a `Text` are counted: in "characters" or in "utf-16" units.
         expires_after: after how many seconds the key is deleted. The default changes nothing.
-        request_id: identifies the change. If it is sent again, the key is still changed only once.
+        request_id: an idempotency key. If it is sent again, the key is still changed only once.
         request_age: in a repetition: how many seconds ago the first attempt began; see `RequestId`.
         replicas: how many replicas, this node included, must have stored the operation before the answer.
         timeout: how many seconds to wait for them.
@@ -64,7 +64,7 @@ class EventRequest(msgspec.Struct, forbid_unknown_fields=True):
         data: its payload.
         kind: whether the stream is "plain" or "replicated". The default is the kind of the existing stream; a new one
             is replicated.
-        event_id: identifies the request. If it is sent again, the event is still written only once.
+        event_id: an idempotency key. If it is sent again, the event is still written only once.
         expected_version: the sequence number that the stream must have on this node; 0: it has no events.
         observed: for a replicated stream: what the writer has observed, as the "version" of the events that it read.
             The default is everything that this node holds of the stream.

@@ -14,7 +14,7 @@ from calliope.shared_keys.events import NoticesDone
 from calliope.shared_keys.shared_keys import SharedKeys
 
 LOOK_AGAIN_SECONDS = 1.0
-"""How often the node looks at the store of keys and at the reports of its views. Neither wakes a reader."""
+"""How often the node looks at the key store and at the reports of its views. Neither wakes a reader."""
 
 logger = logging.getLogger("calliope.replication")
 

@@ -64,7 +64,7 @@ class KeyExchange:
         return not only_here <= self._shared.erasures.recorded
 
     async def run(self) -> None:
-        """Run until cancelled. While the store of keys fails, the node still replicates events."""
+        """Run until cancelled. While the key store fails, the node still replicates events."""
         while True:
             try:
                 await self._follow()

@@ -1,6 +1,6 @@
 """`KeyHandover`: a replica that leaves makes sure that members which stay have its keys of personal data.
 
-An envelope in the stream proves nothing: its receiver may have lost its store of keys, or be leaving too. So the
+An envelope in the stream proves nothing: its receiver may have lost its key store, or be leaving too. So the
 replica asks for its own keys, and a key is handed over once another replica has sent it. Only its holders can do
 that, and a replica that is leaving does not. If it begins to leave later, it hands this key over too.
 

@@ -1,6 +1,6 @@
 """Warns when a restore has taken back an erasure that no other replica had heard of.
 
-The store of keys is not restored, so this replica still reads the person as forgotten. But the notice was in the
+The key store is not restored, so this replica still reads the person as forgotten. But the notice was in the
 journal, so the others keep the key. No new notice is written: it would also erase a person who has returned, and a key
 that was given up looks the same. Every node looks, because a plain copy of the files leaves no note of a restore.
 """

@@ -45,7 +45,7 @@ LOCKING_SECONDS = 2.0
 
 
 class Hub:
-    """One server for many spaces. Open it with `Hub.open`, as an async context manager.
+    """A sync server with a space for each tenant. Open it with `Hub.open`, as an async context manager.
 
     Attributes:
         registry: adds and revokes devices, and adds and deletes spaces.

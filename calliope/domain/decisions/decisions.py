@@ -50,7 +50,7 @@ class Decided(Generic[Event]):
 
 
 class Decisions(Generic[State, Command, Event]):
-    """Reads the events that concern a command, lets the decider decide, and stores the resulting events.
+    """Runs commands in a dynamic consistency boundary (DCB): each is decided on the events that concern it.
 
     Any number of processes can decide in one journal: the events are stored only if no event that the queries select
     has come since the read; otherwise the command is decided again. Commands that read the same tags of one open
@@ -108,7 +108,7 @@ class Decisions(Generic[State, Command, Event]):
 
         Args:
             command: a command for the decider.
-            command_id: identifies the command in its stream, as for `Repository.execute`. A repetition returns the
+            command_id: an idempotency key within its stream, as for `Repository.execute`. A repetition returns the
                 events of the first execution.
             deadline: when the command expires, as an aware datetime.
             metadata: plain data for the events, as for `Repository.execute`.

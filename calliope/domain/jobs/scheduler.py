@@ -145,7 +145,7 @@ class Scheduler:
             missed: what happens to runs that were not started in time. "once": the latest of them runs; "all": all of
                 them run, one after the other; "skip": none of them runs.
             data: plain data for the function.
-            request_id: names this call. Repeating it under the same id changes nothing, even if the job was scheduled
+            request_id: an idempotency key. Repeating the call with it changes nothing, even if the job was scheduled
                 otherwise since.
 
         Raises:

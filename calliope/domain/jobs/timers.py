@@ -79,7 +79,7 @@ class Timers:
             at: when it fires, as an aware datetime. A time in the past is due at once.
             after: or how long from now.
             data: plain data that `TimerFired` repeats.
-            request_id: names this call. Setting a timer again under the same id changes nothing, so a caller that got
+            request_id: an idempotency key. Setting a timer again with it changes nothing, so a caller that got
                 no answer can safely retry.
 
         Raises:

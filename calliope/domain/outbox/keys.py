@@ -37,7 +37,7 @@ class OutboxKeys:
 
 
 def _before_fork() -> None:
-    """Close all stores of keys: two processes must not share a connection to SQLite or PostgreSQL."""
+    """Close all key stores: two processes must not share a connection to SQLite or PostgreSQL."""
     _lock.acquire()
     while _opened:
         _opened.pop().keyring.close()

@@ -35,7 +35,7 @@ E = TypeVar("E")
 
 
 class Outbox(Generic[E]):
-    """A table in the application's database, for events that must commit together with the application's own rows.
+    """A transactional outbox: a table for events that must commit together with the application's own rows.
 
     Adding needs no open journal. Create the outbox once, in a module; threads and forked processes may share it.
 

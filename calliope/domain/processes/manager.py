@@ -102,7 +102,7 @@ class ProcessStatus(Generic[State]):
 
 
 class ProcessManager(Generic[State, Event]):
-    """Runs the processes of one kind: receives events, delivers commands, waits for deadlines.
+    """Runs the sagas (processes) of one kind: receives events, delivers commands, waits for deadlines.
 
     Processes run while a manager runs: `async with manager.running():`, or `await manager.run()`. Any number of
     programs may run the same manager on one journal at the same time.

@@ -103,7 +103,7 @@ class OffsetMovedError(ProjectionError):
 
 
 class ProjectionOutdatedError(ProjectionError):
-    """Newer code has built the view; nothing was written. A running projection stands back instead of raising this.
+    """Newer code has built the view; nothing was written. A running projection is fenced off instead.
 
     Attributes:
         version: the version of this projection.

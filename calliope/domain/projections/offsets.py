@@ -18,7 +18,7 @@ _KEPT = 2
 
 
 class OffsetStore(Protocol):
-    """Stores a position for each projection.
+    """Stores the offset (checkpoint) of each projection.
 
     A store outside the journal should be a `LineageStore` too. Otherwise it does not notice that the journal was
     replaced or restored. If the position is then after the journal's last one, the projection refuses to run; otherwise

@@ -17,7 +17,7 @@ TRACEBACK_CHARACTERS_MAX = 4_000
 
 @dataclass(frozen=True)
 class Parked:
-    """An event that a projection, process manager or receptor could not handle.
+    """A dead letter: an event that a projection, process manager or receptor could not handle.
 
     Attributes:
         position: the event's position.

@@ -7,7 +7,7 @@ from calliope.limits import EVENT_ID_BYTES_MAX, checked_text
 
 @dataclass(frozen=True, slots=True)
 class RequestId:
-    """The id of a change of a key, with what the caller knows about earlier attempts.
+    """The idempotency key of a change, with what the caller knows about earlier attempts.
 
     The replica that makes the change remembers the id for at least ten minutes, also after a restart or a kill. Other
     replicas receive the id with the change. A replica that knows the id does not make the change again.

@@ -1,6 +1,6 @@
 """`keep_erasures`: a restored journal gets the erasures of the journals that it has replaced.
 
-The hub keeps its store of keys, so it never reads a forgotten person again. But devices hear of an erasure only through
+The hub keeps its key store, so it never reads a forgotten person again. But devices hear of an erasure only through
 its *notice* in the journal. Without it, a device that was offline keeps the person, and gives the key to new devices.
 
 A notice is copied with its id, so it counts once if a device brings it back too. A new notice would also erase what

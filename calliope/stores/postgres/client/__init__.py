@@ -1,4 +1,4 @@
-"""Talks to a server. Journals, stores of keys, views and relays all reach it through this folder.
+"""Talks to a server. Journals, key stores, views and relays all reach it through this folder.
 
 These files work with every driver, and import none: `url.py` reads a URL, `drivers.py` connects to it, `lent.py`
 connects as the application does, and `outages.py` tells which errors pass. The other files serve journals and stores of

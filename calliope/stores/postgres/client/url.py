@@ -13,7 +13,7 @@ from urllib.parse import unquote, unquote_plus
 from calliope.runtime.shown_url import without_password
 
 OUR_PARAMETERS = frozenset({"schema", "readers", "timeout", "statement_timeout", "pooler"})
-"""The parameters that libpq does not know. They apply to journals and stores of keys; views and relays ignore them."""
+"""The parameters that libpq does not know. They apply to journals and key stores; views and relays ignore them."""
 
 CONNECT_SECONDS = 5
 """How long one attempt to connect may take, if the URL does not set `connect_timeout`. libpq accepts whole seconds."""

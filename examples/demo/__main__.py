@@ -40,8 +40,6 @@ from examples.demo.remote_replica import CommandFailedError, ReplicaGoneError
 from examples.demo.stage import Stage
 from examples.demo.stores import Journals, Store, StoreError, check_installed
 from examples.event_logs import Log, add_arguments, chosen_log
-from replication.cli import use_utf8_when_redirected
-from replication.commands.signals import received
 
 ORDERS = 150
 """The number of orders in the generated log."""
@@ -87,7 +85,8 @@ async def demonstrate(
     with single_error():
         async with anyio.create_task_group() as tasks:
             stage = Stage(Cluster(folder, journals, tasks, discovers=discovers), Clerk(), display, log, store, port)
-            await tasks.start(_end_when_told)
+            if sys.platform != "win32":  # its event loop receives no signals
+                await tasks.start(_end_when_told)
             with display.following(stage.cluster), anyio.fail_after(None if acts is PLAY else SECONDS_MAX):
                 for act in acts:
                     await act(stage)
@@ -96,7 +95,7 @@ async def demonstrate(
 
 
 async def _end_when_told(*, task_status: TaskStatus[None] = anyio.TASK_STATUS_IGNORED) -> None:
-    with received(*(each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP"))) as signals:
+    with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGHUP) as signals:
         task_status.started()
         async for number in signals:
             raise TerminatedError(number)
@@ -156,5 +155,6 @@ def _performed(log: Log, acts: Sequence[Act], display: Display, store: Store, po
 
 
 if __name__ == "__main__":
-    use_utf8_when_redirected()
+    if sys.platform == "win32":
+        sys.stdout.reconfigure(encoding="utf-8")  # a file would get the code page, which lacks most letters
     sys.exit(main())

@@ -23,8 +23,8 @@ def run(folder: Path, *command) -> subprocess.CompletedProcess[str]:
 def test_the_window_of_the_manual_shows_what_is_typed_and_keeps_it(tmp_path):
     (tmp_path / "window.py").write_text(programs_in("docs/programs/desktop.md")[0])
     shutil.copy(HERE / "typist.py", tmp_path)
-    assert run(tmp_path, sys.executable, "typist.py", "tea").stdout == "tea\n"
-    assert run(tmp_path, sys.executable, "typist.py", "milk").stdout == "milk tea\n"
+    assert run(tmp_path, sys.executable, "typist.py", "tea", "close").stdout == "tea\n"
+    assert run(tmp_path, sys.executable, "typist.py", "milk", "quit").stdout == "milk tea\n"
     assert (tmp_path / ".local/share/Shopping/journal.db").exists()
     assert "running" not in (tmp_path / ".cache/Shopping/mark").read_text()
 

@@ -288,7 +288,7 @@ def restore(
         one = partial(restore_space, backup=backup, space=space, keys=keys, without_keys=without_keys)
         _call(data, one, create=True, doing="restoring the space")
         note(f"space {space} restored")
-    echo(_DELETIONS_RETURN, err=True)
+    echo(_DELETIONS_RETURN)
 
 
 @hub.command("move-out")

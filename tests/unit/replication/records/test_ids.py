@@ -1,5 +1,6 @@
 """One id is one record, whether it is chosen, in a field, or imported with many others."""
 
+from contextlib import aclosing
 from dataclasses import dataclass, make_dataclass
 from typing import Annotated
 from uuid import UUID, uuid4
@@ -155,7 +156,8 @@ async def test_an_import_stores_as_it_reads_and_can_be_continued(device, monkeyp
     monkeypatch.setattr(bulk, "CHUNK_RECORDS_MAX", 2)
     things, again = device.things, [(each, Inspection("Dam")) for each in "0123445"]
     with pytest.raises(ValueError, match=r"number 6 with the id '5': .*; 4 records were stored"):
-        await things.insert_many(rows())
+        async with aclosing(rows()) as source:
+            await things.insert_many(source)
     with pytest.raises(RecordExistsError, match="'3' already; 0 records were stored"):
         await things.insert_many(again[3:])
     with pytest.raises(RecordExistsError):

@@ -25,7 +25,7 @@ from calliope.events.bookmark import Bookmark
 from calliope.events.position import Position
 from calliope.streams.conditional.matching import Matcher
 from crdts import GCounter, LWWRegister, ORSet
-from tests.samples import STORED
+from tests.samples import for_each_sample
 
 SEVEN = Position(7, (5, 1, 2))
 
@@ -206,8 +206,9 @@ def test_a_broken_bookmark_of_a_page_is_refused(text):
 
 
 @pytest.mark.anyio
-async def test_stored_bookmarks_continue_their_reads(tmp_path, caplog):
-    (tmp_path / "shop.db").write_bytes(gzip.decompress((STORED / "bookmarks-1.db.gz").read_bytes()))
+@for_each_sample("bookmarks-1.db.gz")
+async def test_stored_bookmarks_continue_their_reads(sample, tmp_path, caplog):
+    (tmp_path / "shop.db").write_bytes(gzip.decompress(sample.read_bytes()))
     async with Journal.open(tmp_path / "shop.db") as journal:
         texts = (await journal.snapshots.load_snapshot("bookmarks", list[str])).state
         pages = [await journal.read(Query(tags="seat"), after=text, event_type=UntypedEvent) for text in texts]

@@ -228,7 +228,7 @@ async def test_projections_of_a_release_that_share_tables_continue_and_lose_no_r
                 assert await one.fetch(f"SELECT * FROM {table}") == [(300,), (120,), (5,)]
 
 
-@pytest.mark.parametrize("sample", ["views-2", "6b1ff1f/views-2"])
+@pytest.mark.parametrize("sample", ["views-2", "6b1ff1f/views-2", "8267b72/views-2"])
 async def test_a_stored_version_is_read(sample, tmp_path):
     async with unpacked(sample, tmp_path) as journal, SqlView(tmp_path / "shared.db", SALES) as view:
         with closing(sqlite3.connect(tmp_path / "shared.db", isolation_level=None)) as connection:
@@ -239,7 +239,10 @@ async def test_a_stored_version_is_read(sample, tmp_path):
         assert await view.fetch("SELECT * FROM sales") == [(300,), (120,), (1,)]
 
 
-@pytest.mark.parametrize(("sample", "expected"), [("views-0.2.4", {"b": ""}), ("views-2", {}), ("6b1ff1f/views-2", {})])
+@pytest.mark.parametrize(
+    ("sample", "expected"),
+    [("views-0.2.4", {"b": ""}), ("views-2", {}), ("6b1ff1f/views-2", {}), ("8267b72/views-2", {})],
+)
 async def test_a_stored_view_continues_with_the_erasure_that_it_lacks(sample, expected, tmp_path):
     async with unpacked(sample, tmp_path) as journal:
         club = Club(tmp_path, journal, tmp_path / "members.db")

@@ -26,10 +26,9 @@ from replication.spaces import (
 )
 from replication.spaces.backups import saving
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in, items, items_at, told
+from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
-
-SAMPLES = Path(__file__).parents[2] / "data" / "stored"
 
 
 @dataclass
@@ -273,9 +272,10 @@ async def test_a_command_that_is_killed_before_any_rename_can_be_repeated(tmp_pa
         assert await addresses(hub) == ["Main Street", "Side Street"]
 
 
-async def test_a_stored_backup_move_and_registry_of_format_1_open(tmp_path):
-    with tarfile.open(SAMPLES / "hub-backup-1.tar.gz") as sample:
-        sample.extractall(tmp_path, filter="data")
+@for_each_sample("hub-backup-1.tar.gz")
+async def test_a_stored_backup_move_and_registry_of_format_1_open(sample, tmp_path):
+    with tarfile.open(sample) as archive:
+        archive.extractall(tmp_path, filter="data")
     async with hub_in(tmp_path, keys=True) as old, hub_in(tmp_path / "new", keys=True) as new:
         assert [(space.state, space.bytes_max) for space in await old.registry.spaces()] == [("moved", 10**8)]
         await move_in(old.registry, tmp_path / "move")

@@ -25,6 +25,7 @@ from replication.records.sql.index_file import IndexFile
 from replication.records.sql.table import Table
 from replication.transports.memory import MemoryNetwork
 from tests.data.stored import write_records
+from tests.samples import for_each_sample
 from tests.unit.replication.records.devices import Inspection, alone, key_of
 
 pytestmark = pytest.mark.anyio
@@ -207,8 +208,9 @@ async def test_closed_records_refuse_calls(tmp_path):
 
 
 @pytest.mark.slow
-async def test_the_stored_sample_opens_and_takes_an_edit(tmp_path, caplog):
-    with tarfile.open(Path(write_records.__file__).with_name("records-1.tar.gz")) as tar:
+@for_each_sample("records-1.tar.gz")
+async def test_the_stored_sample_opens_and_takes_an_edit(sample, tmp_path, caplog):
+    with tarfile.open(sample) as tar:
         tar.extractall(tmp_path, filter="data")
     with closing(sqlite3.connect(tmp_path / "index")) as index:
         assert index.execute("SELECT due, visits FROM samples").fetchall() == [("2027-01-04", 3)]

@@ -71,6 +71,9 @@ DEMO_EXTRA = $(if $(findstring --store,$(ARGS)),unit-tests,cli)
 demo: $(VENV)/.has-$(DEMO_EXTRA) $(if $(findstring --input,$(ARGS)),$(VENV)/.has-logs)  ## disconnect, kill, heal and compare three replica processes; ARGS="--input FILE …"
 	$(BIN)/python -m examples.demo $(ARGS)
 
+# Quick tests only compute, and each further worker would collect them all again.
+test: WORKERS = 2
+test: VARIANTS = selected
 test: $(VENV)/.has-unit-tests  ## the quick tests, which need no server: run them after each edit
 	$(PYTEST) --dist worksteal -m quick tests/unit tests/architecture tests/contract $(ARGS)
 

@@ -4,7 +4,7 @@ A test with several parameters has a variant for each combination. With `--varia
 
 * each test runs with each value of each parameter, but not with each combination;
 * event loops, and the drivers of one database, take turns: each occurs in each file, but not in each test;
-* all quick tests stay, and all contract tests but the long ones;
+* a quick variant is preferred to a slow one, and all contract tests stay but the long ones;
 * the marker `release_check` leaves a test out, and `release_check(sample=3)` all but three of its variants.
 
 `--variants=one` keeps one variant of each test. It is for environments that differ only in the versions of libraries.
@@ -78,19 +78,21 @@ def _covering(variants: dict[pytest.Item, set[Value]], uses: Counter[Value]) -> 
         item: {"the test itself", *((name, TAKING_TURNS.get(value, value)) for name, value in values)}
         for item, values in variants.items()
     }
+    quick = {item for item in variants if item.get_closest_marker("quick")}
     missing = set().union(*covered.values())
     for item in filter(_always_runs, variants):
         missing -= covered[item]
         yield item
     while missing:
-        best = max(variants, key=lambda item: (len(covered[item] & missing), -sum(uses[v] for v in variants[item])))
+        useful = [item for item in variants if covered[item] & missing]
+        useful = [item for item in useful if item in quick] or useful
+        best = max(useful, key=lambda item: (len(covered[item] & missing), -sum(uses[v] for v in variants[item])))
         missing -= covered[best]
         yield best
 
 
 def _always_runs(item: pytest.Item) -> bool:
-    is_contract = item.path.parent.name == "contract" and not item.get_closest_marker("soak")
-    return is_contract or bool(item.get_closest_marker("quick"))
+    return item.path.parent.name == "contract" and not item.get_closest_marker("soak")
 
 
 def _values_of(item: pytest.Item) -> set[Value]:

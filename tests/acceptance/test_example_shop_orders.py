@@ -18,7 +18,9 @@ def anyio_backend():
     return "asyncio"  # SQLAlchemy only works with asyncio
 
 
-@pytest.mark.parametrize("count", [100, pytest.param(scaled(10_000), marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    "count", [100, pytest.param(scaled(10_000), marks=[pytest.mark.soak, pytest.mark.release_check])]
+)
 async def test_every_order_is_completed_or_cancelled_and_the_views_match_the_journal(tmp_path, count):
     async with shop_in_process(tmp_path) as shop:
         customers = Customers(shop, count)

@@ -48,6 +48,7 @@ def test_the_help_and_declarations_need_no_journal(start):
 
 
 @pytest.mark.parametrize("module", public_modules())
+@pytest.mark.release_check(sample=18)
 def test_a_public_module_can_be_the_first_import(module):
     assert printed_by(f"from {module} import *") == []
 

@@ -21,6 +21,7 @@ async def test_short_stories():
 
 
 @pytest.mark.soak(seconds=15)
+@pytest.mark.release_check
 async def test_many_stories():
     for seed in range(1_000, 1_250):
         await tell(seed, steps=60)

@@ -190,17 +190,20 @@ async def test_a_view_that_skips_removed_events_is_rebuilt_from_the_others(node:
 
 
 @pytest.mark.parametrize("seed", range(8))
+@pytest.mark.release_check(sample=3)
 async def test_in_memory(node: Node, tmp_path: Path, seed: int) -> None:
     await compare(node, tmp_path, InMemory(dict), seed)
 
 
 @pytest.mark.parametrize("seed", range(8, 11))
+@pytest.mark.release_check(sample=1)
 async def test_on_sqlite(node: Node, tmp_path: Path, seed: int) -> None:
     async with SqlView(tmp_path / "view.db", TABLE) as view:
         await compare(node, tmp_path, view, seed)
 
 
 @pytest.mark.parametrize("seed", range(11, 14))
+@pytest.mark.release_check(sample=1)
 async def test_on_postgres(node: Node, tmp_path: Path, postgres_url: str, seed: int) -> None:
     schema, url = new_schema(), make_url(postgres_url).set(drivername="postgresql+psycopg")
     engine = create_async_engine(url, connect_args={"options": f"-c search_path={schema}"})

@@ -196,6 +196,7 @@ def test_random_bytes_are_malformed(data):
 @pytest.mark.soak
 @given(messages, st.data())
 @settings(max_examples=2_000, deadline=None)
+@pytest.mark.release_check
 def test_many_messages_survive_the_wire_and_are_legal_or_malformed_after_a_change(message, data):
     """One test makes all three checks, because drawing a message takes longer than they do."""
     check_it_survives(message)

@@ -43,6 +43,7 @@ def test_the_first_stories_lose_nothing(kind):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.release_check(sample=1)
 def test_many_more_stories_lose_nothing(kind):
     new_seeds = [secrets.randbelow(10**9) for _ in range(20 if FULL else 0)]
     first = QUICK_SEEDS[kind]

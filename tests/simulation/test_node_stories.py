@@ -23,6 +23,7 @@ def test_the_first_stories_end_well(seed):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("part", range(SOAK_PARTS))
+@pytest.mark.release_check
 def test_many_more_stories_end_well(part):
     new_seeds = [secrets.randbelow(10**9) for _ in range(20 if FULL else 0)]
     for seed in (*range(QUICK_SEEDS + part, QUICK_SEEDS + scaled(SOAK_SEEDS), SOAK_PARTS), *new_seeds):

@@ -58,6 +58,7 @@ def run_all(seeds, draw_plan=draw):
 
 
 @pytest.mark.parametrize("part", range(4))
+@pytest.mark.release_check(sample=2)
 def test_no_promise_is_broken_under_the_first_seeds(part):
     run_all(range(part, QUICK_SEEDS, 4))
 

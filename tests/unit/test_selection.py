@@ -11,7 +11,7 @@ import pytest
 pytestmark = pytest.mark.slow
 
 TESTS = """
-from pytest import mark
+from pytest import mark, param
 
 stores = mark.parametrize("store", ["memory", "sqlite", "nats"])
 modes = mark.parametrize("mode", ["strict", "lax"])
@@ -23,8 +23,7 @@ def test_plain(): ...
 @modes
 def test_product(store, mode): ...
 
-@mark.quick
-@stores
+@mark.parametrize("store", ["sqlite", "nats", param("memory", marks=mark.quick)])
 @modes
 def test_quick(store, mode): ...
 
@@ -62,7 +61,7 @@ def test_the_selection_has_each_value_and_row(tmp_path):
     found = collected(tmp_path, "selected")
 
     assert sorted(found.pop("first") + found.pop("second")) == ["asyncpg", "psycopg", "psycopg2"]
-    assert len(found.pop("quick")) == 6
+    assert sorted(each.partition("-")[2] for each in found.pop("quick")) == ["memory", "memory", "nats", "sqlite"]
     assert found == {
         "plain": [""],
         "product": ["strict-memory", "strict-nats", "lax-sqlite"],

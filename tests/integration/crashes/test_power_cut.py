@@ -81,5 +81,6 @@ async def test_acknowledged_events_survive_a_power_cut(folder_in_memory: Path) -
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 async def test_acknowledged_events_survive_a_power_cut_at_every_call(folder_in_memory: Path) -> None:
     await cut_everywhere(folder_in_memory, requests=12, step=1, cuts=3)

@@ -9,6 +9,7 @@ from tests.asgi_server import ROOT
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 def test_the_benchmark_reports_a_keystroke_loading_and_the_size():
     command = [sys.executable, "-m", "benchmarks.documents", "--edits", "100"]
     result = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=300)

@@ -133,6 +133,7 @@ def test_processes_killed_at_any_point_leave_nothing_half_done() -> None:
             asyncio.run(check(url, running.promised))
 
 
+@pytest.mark.release_check
 def test_processes_that_write_while_the_server_and_the_node_are_killed_lose_and_double_nothing(tmp_path: Path) -> None:
     with own_server() as server:
         url = url_of_journal(server.url, new_journal(), timeout=PATIENCE_SECONDS)

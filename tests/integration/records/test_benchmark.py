@@ -9,6 +9,7 @@ from tests.architecture.test_typing import ROOT
 
 
 @pytest.mark.soak(seconds=20)
+@pytest.mark.release_check
 def test_the_benchmark_prints_its_goals_and_leaves_no_files(tmp_path):
     command = [sys.executable, "-m", "benchmarks.records", "100", "--rounds", "1", "--directory", tmp_path]
 

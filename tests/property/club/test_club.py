@@ -38,5 +38,6 @@ def test_long_stories_on_sqlite():
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 def test_long_stories_on_postgres(postgres_url):
     run_machine(on_postgres(postgres_url), examples=scaled(30), steps_max=30)

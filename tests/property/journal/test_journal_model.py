@@ -400,5 +400,6 @@ def test_a_journal_in_nats_behaves_like_the_model_for_long(nats_machine):
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 def test_a_journal_in_postgres_behaves_like_the_model_for_long(postgres_machine):
     run_machine(postgres_machine, examples=15, steps_max=50)

@@ -24,6 +24,7 @@ def test_the_first_stories_end_well(seed, folder_in_memory):
 
 
 @pytest.mark.soak(seconds=40)
+@pytest.mark.release_check
 def test_many_more_stories_end_well(folder_in_memory):
     new_seeds = [secrets.randbelow(10**9) for _ in range(20 if FULL else 0)]
     for seed in (*range(QUICK_SEEDS.stop, QUICK_SEEDS.stop + scaled(SOAK_SEEDS)), *new_seeds):

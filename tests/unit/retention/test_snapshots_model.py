@@ -129,5 +129,6 @@ async def test_states_equal_those_of_the_model():
 
 
 @pytest.mark.soak
+@pytest.mark.release_check
 async def test_states_equal_those_of_the_model_with_many_seeds():
     await check_seeds(range(100, 200), 120)

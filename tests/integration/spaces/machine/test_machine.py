@@ -19,6 +19,7 @@ SEEDS = range(*map(int, os.environ.get("CALLIOPE_TEST_HUB_SEEDS", str(scaled(30)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.release_check(sample=2)
 async def test_good_devices_end_connected_and_equal_with_all_writes(tmp_path, monkeypatch, caplog, seed):
     for pauses in ("dialling", "refused"):
         monkeypatch.setitem(Links.__init__.__kwdefaults__, pauses, Backoff(first_seconds=0.05, longest_seconds=0.3))

@@ -31,6 +31,8 @@ OLDER_TESTS := tests/integration/outbox tests/integration/reaching tests/integra
 	$(addprefix tests/integration/domain/test_view_,changes.py engines.py moments.py) \
 	$(addprefix --ignore=tests/integration/,outbox/test_psycopg.py outbox/test_relays.py reaching/test_behind_a_pooler.py)
 
+LOWEST_TESTS = tests/unit tests/contract $(if $(filter one,$(VARIANTS)),-k "quick or TestPostgresStore or TestNatsStore")
+
 RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS)
 PYTEST = $(BIN)/python $(RUN_TESTS)
 
@@ -109,7 +111,7 @@ long: $(VENV)/.has-dev  ## many examples, long simulations, kill and damage swee
 	$(PYTEST) --dist load --maxschedchunk 1 -m soak $(ARGS)
 
 lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
-	$(VENV)-lowest/bin/python $(RUN_TESTS) --dist worksteal -m "not soak" tests/unit tests/contract $(ARGS)
+	$(VENV)-lowest/bin/python $(RUN_TESTS) --dist worksteal -m "not soak" $(LOWEST_TESTS) $(ARGS)
 
 older: $(VENV)-older/.ready  ## the tests of views and outboxes in a project with SQLAlchemy 2.0, psycopg2 and no psycopg 3
 	$(VENV)-older/bin/python $(RUN_TESTS) --dist worksteal -m "not soak" $(OLDER_TESTS) $(ARGS)

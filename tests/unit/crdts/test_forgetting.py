@@ -113,3 +113,12 @@ def test_a_forgotten_writer_stays_while_a_moved_item_is_named_after_it():
         carla.apply(move)
     assert RGA.from_bytes(carla.to_bytes(), "carla").value == ["b"]
     assert "anna" in carla.version
+
+
+def test_a_counter_keeps_only_the_increments_after_an_ending():
+    anna, ben = GCounter("anna"), GCounter("ben")
+    ben.apply(anna.increment(3))
+    endings = endings_of(ben)
+    ben.apply(anna.increment(4))
+    forgetting.forget(ben, endings)
+    assert ben.value == 4

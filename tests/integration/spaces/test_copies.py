@@ -14,7 +14,8 @@ from replication.spaces import Reader, Registry, SpaceError, back_up_hub, move_i
 from replication.spaces.folder import Folder
 from replication.spaces.tables import PAUSES
 from tests.integration.spaces.hubs import PATIENCE, admitted, device, hub_in, told
-from tests.integration.spaces.test_backups import SAMPLES, add_guests
+from tests.integration.spaces.test_backups import add_guests
+from tests.samples import STORED
 
 pytestmark = pytest.mark.anyio
 
@@ -47,7 +48,7 @@ async def test_a_move_that_names_no_hub_warns_only_if_it_is_undone_and_a_stored_
         caplog.clear()
         await move_in(two, tmp_path / "move")
         assert not caplog.text
-        shutil.copy(SAMPLES / "hub-move-1.json", tmp_path / "move" / "hub-backup.json")
+        shutil.copy(STORED / "hub-move-1.json", tmp_path / "move" / "hub-backup.json")
         with pytest.raises(SpaceError, match="is for the hub two:/var/lib/hub"):
             await move_in(registry, tmp_path / "move")
 
@@ -107,7 +108,7 @@ async def test_a_stored_registry_names_backups_that_the_hub_cannot_see(tmp_path,
     (tmp_path / "hub").mkdir()
     with closing(sqlite3.connect(tmp_path / "hub" / "registry.db")) as connection:
         for sample in ("hub-registry-1.sql", "hub-copies-1.sql"):
-            connection.executescript((SAMPLES / sample).read_text())
+            connection.executescript((STORED / sample).read_text())
     async with hub_in(tmp_path, keys=True) as hub, hub.space("acme") as acme:
         await add_guests(hub)
         await acme.node.journal.forget("7")

@@ -37,11 +37,16 @@ async def hub(tmp_path, monkeypatch):
         yield hub
 
 
-async def asleep(hub, *nodes: Node) -> None:
-    def knows(node: Node) -> bool:
-        return any(greeter._peer_sleeps for greeter in node._engine.lines.quiet.values())
+def is_told_to_wait(node: Node) -> bool:
+    return any(each._peer_sleeps and not each.begins_again for each in node._engine.lines.quiet.values())
 
-    await until(lambda: all(map(knows, nodes)) and not hub.open_spaces)
+
+async def asleep(hub, *nodes: Node) -> None:
+    def sleeps(node: Node) -> bool:
+        # A device is also told to wait before its space opens. Then it has no report of the hub yet.
+        return is_told_to_wait(node) and bool(node._core.peer_reports.of("hub"))
+
+    await until(lambda: all(map(sleeps, nodes)) and not hub.open_spaces)
 
 
 async def shows(node: Node, item: str) -> None:

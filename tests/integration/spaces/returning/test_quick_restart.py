@@ -14,7 +14,7 @@ from replication import Node, QuorumTimeoutError, wire
 from replication.operation import syncing
 from replication.spaces import Reader, Registry, open_spaces, reception, restores, triage
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items_at, told, until
-from tests.integration.spaces.test_sleep import asleep, shows
+from tests.integration.spaces.test_sleep import asleep, is_told_to_wait, shows
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -63,7 +63,6 @@ def busy_hub(nodes, tmp_path, monkeypatch):
 async def fall_asleep(hub, *nodes: Node) -> None:
     for node in nodes:
         node.add_peer(hub.address)
-    await until(lambda: all(node._core.peer_reports.of("hub") for node in nodes))
     await asleep(hub, *nodes)
 
 
@@ -163,7 +162,7 @@ async def test_a_sync_keeps_waiting_while_its_space_opens_slowly(nodes, busy_hub
     await add(ana := nodes[0], "tea")
     async with busy_hub as hub:
         ana.add_peer(hub.address)
-        await asleep(hub, ana)
+        await until(lambda: is_told_to_wait(ana))
         with pytest.raises(QuorumTimeoutError, match="waits in its queue"):
             await ana.sync(0)
         may_open.set()

@@ -55,6 +55,12 @@ async def test_a_view_and_its_rebuild_leave_the_journal_of_their_url_whole(url):
         assert len(await journal.event_stream("counted", Counted).query().run_collect()) == 200
 
 
+@pytest.mark.parametrize("scheme", ["sqlite", "sqlite+aiosqlite", "sqlite+pysqlite"])
+async def test_a_view_takes_the_sqlite_url_of_the_application(tmp_path, scheme):
+    async with SqlView(f"{scheme}:///{tmp_path}/shop.db", TABLE) as view:
+        assert view.path == tmp_path / "shop.db"
+
+
 async def test_a_view_never_shares_the_file_of_a_journal(tmp_path):
     (tmp_path / "link.db").symlink_to("shop.db")
     async with Journal.open(tmp_path / "shop.db"), SqlView(tmp_path / "link.db", TABLE) as view:

@@ -1,6 +1,7 @@
 """`SqlitePlace`: the SQLite database of a view that opens its own connections; and which views are open."""
 
 import os
+import re
 import shutil
 import tempfile
 from hashlib import blake2s
@@ -86,7 +87,7 @@ def _path_of(database: Any) -> Path:
         is_file = database.vendor == "sqlite" and (not shown.startswith("file:") or is_shared_memory(shown))
         path = shown if is_file else ""
     else:
-        shown, path = without_password(str(database)), str(database).removeprefix("sqlite:///")
+        shown, path = without_password(str(database)), re.sub(r"^sqlite(\+(aio|py)sqlite)?:///", "", str(database))
     if path in ("", ":memory:") or "://" in path:
         raise ValueError(
             f"{shown!r} is not the path of a SQLite file or a PostgreSQL URL; pass {IN_MEMORY!r} in a test, or an"

@@ -42,7 +42,7 @@ def without_personal_data(error: Exception, payload: bytes) -> tuple[type[Unread
     if isinstance(error, UnknownKeyError):
         return (
             MissingKeyError,
-            f"has personal data, but its key {error} was never in this store of keys",
+            f"has personal data, but its key {error} was never in this key store",
         )
     if is_sealed(payload):
         return EventDecodingError, f"has personal data, and does not fit its class: {type(error).__name__}"

@@ -66,7 +66,7 @@ async def give_up_keys(journal: Journal, *key_ids: str) -> int:
         return 0
     if others := {key_id.hex() for key_id in wanted}.difference(await lost_keys(journal)):
         raise ValueError(
-            f"the key {min(others)} is not lost: the store of keys has it, or no event needs it; nothing was given up"
+            f"the key {min(others)} is not lost: the key store has it, or no event needs it; nothing was given up"
         )
     await erasures.destroy([*await erasures.keyring.ids_of([ANYBODY]), *wanted], None)
     if journal.shared_keys is not None:

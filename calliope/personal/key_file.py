@@ -80,7 +80,7 @@ class KeyFile:
         self._stamp: tuple[object, ...] = ()
         if self._shown != ":memory:" and not Path(path).exists():
             if not create:
-                raise KeyStoreError(f"there is no store of keys {self._shown}")
+                raise KeyStoreError(f"there is no key store {self._shown}")
             _make_private(Path(path))
         with self._translated():
             self._connection = new_connection(Path(path), self._shown)

@@ -69,7 +69,7 @@ class ViewList:
 
     def _intact(self, secret: bytes | None) -> bytes:
         if secret is None:
-            raise KeyStoreError("the store of keys has lost a part of its list of views; restore it from a backup")
+            raise KeyStoreError("the key store has lost a part of its list of views; restore it from a backup")
         return bytes(secret)
 
 

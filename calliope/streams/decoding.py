@@ -77,7 +77,7 @@ class RecordDecoder(Generic[T]):
         for record in run.records:
             with suppress(ValueError):  # decoding reports the damage
                 needed |= key_ids_in(record.payload)
-        if needed:  # so readers of other events do not depend on the store of keys
+        if needed:  # so readers of other events do not depend on the key store
             await self._keyring.fetch(needed)
 
     async def wait_for_keys(self, record: StoredRecord, *, for_ever: bool) -> None:

@@ -72,7 +72,7 @@ def forget(
     opened = existing(chosen(None, journal), archive=archive, keys=keys)
     with checked_arguments():
         if not is_on_server(keys) and not anyio.run(is_there, keys):  # opening would create an empty one
-            raise KeyStoreError(f"there is no store of keys {keys}; nothing was changed")
+            raise KeyStoreError(f"there is no key store {keys}; nothing was changed")
     anyio.run(partial(_run, opened, subjects, key_ids, views, seconds, check=check, lists=lists))
 
 

@@ -46,7 +46,7 @@ class Confirming:
                     await self._shared.stream.wait(through)
             except JournalClosedError:
                 raise
-            except Exception as error:  # a program's own store of keys can raise any error
+            except Exception as error:  # a program's own key store can raise any error
                 if not self.error:
                     logger.error("erasures are not completed; trying again: %r", error)
                 self.error = in_words(error)

@@ -57,7 +57,7 @@ class KeyExchange:
         others = [receiver for receiver in ledger.receivers if receiver.replica_id != own]
         if any(ledger.keys[key_id].maker == own for receiver in others for key_id in self._owed_to(receiver)):
             return True
-        # A member has no receiver if it has no store of keys, or has yet to carry out a notice. Nothing is owed to it.
+        # A member has no receiver if it has no key store, or has yet to carry out a notice. Nothing is owed to it.
         removed = {member.replica_id for member in self._members() if member.state == "removed"}
         holders = ledger.undone.keys() - ledger.removed - removed - {own, *self._core.inherited.former}
         only_here = ledger.keys.keys() - ledger.missing - ledger.given_to(holders)
@@ -70,7 +70,7 @@ class KeyExchange:
                 await self._follow()
             except JournalClosedError:
                 raise
-            except Exception as error:  # a program's own store of keys can raise any error
+            except Exception as error:  # a program's own key store can raise any error
                 logger.error("keys of personal data are not exchanged or destroyed; trying again: %r", error)
                 await anyio.sleep(self._settings.resend_after_seconds)
 

@@ -62,7 +62,7 @@ class KeyHandover:
             return ""
         others = sorted(self._ledger.replicas - self._own_ids)
         if not others:
-            remedy = "no other member has a store of keys, so add one that has"
+            remedy = "no other member has a key store, so add one that has"
         else:
             remedy = f"let a member with keys run and stay ({', '.join(map(repr, others[:5]))})"
         if self._shared is None:

@@ -117,7 +117,9 @@ class ProjectionOutdatedError(ProjectionError):
             reason, remedy = f"version {view_version} has built its view", f"give it version={view_version + 1}"
         else:
             reason, remedy = "its view was rebuilt with other definitions", "call rebuild() or raise its version"
-        super().__init__(name, f"of version {version} stands back, because {reason}; to use this code again, {remedy}")
+        super().__init__(
+            name, f"of version {version} is fenced off, because {reason}; to use this code again, {remedy}"
+        )
 
 
 class ForeignViewError(ProjectionError):

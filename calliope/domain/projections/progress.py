@@ -30,7 +30,7 @@ class ProjectionState(StrEnum):
     IDLE = "idle"  # it waits for new events
     PARKED = "parked"  # it has stopped at an event that it cannot handle
     WAITING = "waiting"  # the journal, the view or a service is unavailable, or another process has the turn
-    OUTDATED = "outdated"  # newer code has built the view, so this process stands back
+    OUTDATED = "outdated"  # newer code has built the view, so this process is fenced off
     DISORDERED = "disordered"  # it would be idle, but its view needs a rebuild or has missed a replay
 
 

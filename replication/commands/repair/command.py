@@ -110,5 +110,5 @@ def _advice(findings: list[Finding], save: Path | None, *, has_written: bool) ->
     if counts["local"]:
         lines.append("A new replica does not receive what is local: keep it with `calliope copy --plain-only`.")
     if any(each.kind == "store of keys" for each in findings):
-        lines.append("Keep the store of keys, and give it to the new replica: it may have the only copy of some keys.")
+        lines.append("Keep the key store, and give it to the new replica: it may have the only copy of some keys.")
     return lines

@@ -80,7 +80,7 @@ async def test_an_old_worker_stands_back_also_after_its_restart(club, has_versio
                     await until(stands_back)
                     await new.catch_up()
                 assert await releases(view) == [2, 2]
-        with pytest.raises(ProjectionOutdatedError, match="stands back"):
+        with pytest.raises(ProjectionOutdatedError, match="is fenced off"):
             await club.members(old_view).catch_up()
         if has_version:
             with pytest.raises(ProjectionOutdatedError, match="give it version=3"):

@@ -1,4 +1,4 @@
-"""Workers that start at the same moment create one journal, one store of keys, one archive and one view."""
+"""Workers that start at the same moment create one journal, one key store, one archive and one view."""
 
 import asyncio
 import sqlite3

@@ -186,7 +186,7 @@ def test_django_on_postgres(postgres_url, table):
 
 @pytest.mark.parametrize("name", ["journal.db", "keys.db"])
 async def test_an_outbox_stays_out_of_the_files_of_a_journal(tmp_path, name):
-    outbox, path, refusal = Outbox(Placed), tmp_path / name, "is a journal or a store of keys"
+    outbox, path, refusal = Outbox(Placed), tmp_path / name, "is a journal or a key store"
     async with Journal.open(tmp_path / "journal.db", keys=tmp_path / "keys.db") as journal:
         with pytest.raises(OutboxError, match=refusal):
             await outbox.relay(journal, path).catch_up()

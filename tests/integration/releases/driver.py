@@ -173,12 +173,12 @@ class Site:
         self._stack = stack
 
     def node(self, name: str, *, peers: Sequence[Replica] = (), url: str = "", **options: Any) -> Replica:
-        """Return a node that listens, and has a store of keys. The options are for `Node.open`."""
+        """Return a node that listens, and has a key store. The options are for `Node.open`."""
         usual = {"listen": self._address(), "keys": str(self._folder / f"{name}.keys")}
         return self._member(name, "node", url, peers, usual | options)
 
     def hub(self) -> Replica:
-        """Return a hub with stores of keys. Its commands are for the space `CLUSTER`."""
+        """Return a hub with key stores. Its commands are for the space `CLUSTER`."""
         return self._added("hub", "hub", str(self._folder / "hub"), {"listen": self._address(), "keys": True})
 
     def device(self, name: str, hub: Replica, *, reader: bool = False, secret: str = "") -> Replica:

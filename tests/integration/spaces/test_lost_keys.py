@@ -1,4 +1,4 @@
-"""A space that has lost its store of keys does not go on with an empty one, and a restore brings the keys back."""
+"""A space that has lost its key store does not go on with an empty one, and a restore brings the keys back."""
 
 import shutil
 

@@ -52,7 +52,7 @@ async def test_with_the_wrong_keys_the_command_never_says_that_nothing_remains(t
     async with opened(tmp_path) as journal:
         await journal.event_stream("people", Happened).persist(BOTH[0])
     missing = await forget(tmp_path, "ada", keys="other.db")
-    assert (missing.exit_code, "there is no store of keys" in missing.stderr) == (1, True)
+    assert (missing.exit_code, "there is no key store" in missing.stderr) == (1, True)
     assert not (tmp_path / "other.db").exists()
     KeyFile(tmp_path / "other.db").close()
     wrong = await forget(tmp_path, "ada", "--wait", "0", keys="other.db")

@@ -76,7 +76,7 @@ async def test_a_backup_with_keys_made_before_forgets_them_when_it_is_opened(tmp
     async with opened(tmp_path) as journal:
         await journal.forget("ada")
     shutil.copy(tmp_path / "old-keys.db", tmp_path / "keys.db")
-    with pytest.raises(KeyStoreError, match="there is no store of keys"):
+    with pytest.raises(KeyStoreError, match="there is no key store"):
         async with Journal.open(tmp_path / "shop.db", keys=tmp_path / "new.db", read_only=True):
             pass
     async with opened(tmp_path, read_only=True) as journal:
@@ -130,7 +130,7 @@ async def test_without_the_right_keys_personal_data_are_an_error_and_never_empty
             await journal.forget("ada")
         await journal.event_stream("people", Happened).persist(Moved("ada", "FR"))
     async with Journal.open(tmp_path / "shop.db", keys=tmp_path / "other.db") as journal:
-        with pytest.raises(MissingKeyError, match="never in this store of keys"):
+        with pytest.raises(MissingKeyError, match="never in this key store"):
             await all_events(journal)
 
 

@@ -1,4 +1,4 @@
-"""The store of keys: one key for each person, the same in all processes, and gone when it is destroyed."""
+"""The key store: one key for each person, the same in all processes, and gone when it is destroyed."""
 
 import random
 import subprocess

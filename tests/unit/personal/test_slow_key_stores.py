@@ -1,4 +1,4 @@
-"""A store of keys may wait for its server, so readers and writers ask it in worker threads."""
+"""A key store may wait for its server, so readers and writers ask it in worker threads."""
 
 import threading
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.anyio
 
 
 class Watched:
-    """A store of keys that notes which of its methods the event loop calls."""
+    """A key store that notes which of its methods the event loop calls."""
 
     def __init__(self, file: KeyFile) -> None:
         self.on_the_loop, self.is_away = [], False

@@ -56,7 +56,7 @@ _ADOPTED_PREFIX = "calliope:adopted-view:"
 _ADOPTED = StoredType("calliope.adopted-view", 1)
 
 _CANNOT_LIST = (
-    "projection %r cannot list its view in the store of keys (%r). Start it once with the right to add keys. Until"
+    "projection %r cannot list its view in the key store (%r). Start it once with the right to add keys. Until"
     " then, run it after each restore of the journal, or `remains_of` may overlook its view"
 )
 

@@ -4,7 +4,7 @@ A rebuild replaces whole tables, so a table belongs to one projection. A new pro
 table of another one. Earlier releases let projections share tables; those continue to run, but are not rebuilt.
 
 Workers of one version can have different definitions during a deployment. When one of them rebuilds the view, the
-definitions that came before its own are replaced, and their workers stand back.
+definitions that came before its own are replaced, and their workers are fenced off.
 """
 
 import logging

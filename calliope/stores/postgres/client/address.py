@@ -85,7 +85,7 @@ class PostgresAddress:
             ValueError: the URL is invalid.
             ImportError: psycopg is too old.
         """
-        check_version("psycopg", PSYCOPG_VERSION_MIN, "a journal or a store of keys on PostgreSQL")
+        check_version("psycopg", PSYCOPG_VERSION_MIN, "a journal or a key store on PostgreSQL")
         parts = PostgresUrl.parse(url)
         parameters, shown = dict(parts.ours), parts.shown
         schema = parameters.pop("schema", schema)

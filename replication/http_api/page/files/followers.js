@@ -63,7 +63,7 @@ const countFailed = (erasures) => erasures.views.filter((view) => view.error).le
 
 function unfinishedErasures(erasures) {
   const rows = [
-    ...(erasures.key_error ? [{ place: "Store of keys", error: erasures.key_error }] : []),
+    ...(erasures.key_error ? [{ place: "Key store", error: erasures.key_error }] : []),
     ...erasures.views.map((view) => ({ ...view, place: `View ${view.name}`, state: "Its projection is erasing, or does so when it starts." })),
     ...erasures.replicas.map((replica) => ({ ...replica, place: `Replica ${replica.replica_id}`, state: "It has not confirmed yet." })),
   ];

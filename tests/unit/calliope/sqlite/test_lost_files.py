@@ -1,4 +1,4 @@
-"""No write is acknowledged into a journal or a store of keys whose file was deleted or replaced while it was open."""
+"""No write is acknowledged into a journal or a key store whose file was deleted or replaced while it was open."""
 
 import math
 import os

@@ -34,7 +34,7 @@ class Cluster:
     async def start(
         self, name: str, *peers: str, journal_of: str = "", keys: bool = False, listens: bool = True
     ) -> Node:
-        """Start a node on its last journal, or on a copy of that of a stopped replica. Its store of keys is new."""
+        """Start a node on its last journal, or on a copy of that of a stopped replica. Its key store is new."""
         earlier = self.stores.get(journal_of or name)
         store = self.stores[name] = MemoryStore() if earlier is None else copy_of(earlier)
 

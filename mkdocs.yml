@@ -34,7 +34,11 @@ markdown_extensions:
       check_paths: true
   - pymdownx.superfences
 plugins:
-  - search
+  - search:
+      # A hit must have every word of the query. So the filler words of a question count as separators.
+      separator: "[\\s\\-_,:;!?=\\[\\]()\\\\\"`/]+|\\.(?!\\d)|'s\\b\
+        |\\b(?:[Hh]ow|[Ww](?:hat|hen|here|hich|hy)|[Cc]an|[Dd]o(?:es)?|[Ss]hould|[Ii]s|are|was|happens|make\
+        |[Ii]|we|my|our|it|an?|the|from|in|of|on|to|with)\\b"
   - mkdocstrings:
       handlers:
         python:

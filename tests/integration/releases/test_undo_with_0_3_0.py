@@ -29,7 +29,7 @@ pickle.dump((crdts.__file__, states), sys.stdout.buffer)
 def test_0_3_0_gets_the_same_values_from_undos_and_can_store_them(old):
     stories, expected = [], []
     for seed, kind in enumerate(KINDS * 5):
-        neighbours, _ = concurrent_story(Random(seed), kind, tidies=seed >= 2 * len(KINDS))
+        neighbours, _, _ = concurrent_story(Random(seed), kind, tidies=seed >= 2 * len(KINDS))
         for person in (neighbours[0], story_with_any_delivery(Random(seed), kind)[0]):
             stories.append((person.value.type_name, [operation.to_bytes() for operation in person.log]))
             expected.append((person.value.value, person.value.value))

@@ -98,9 +98,10 @@ class Liar:
     def claim(self) -> Claim:
         """Return a claim about the entries of others. About Ben it is true, or false in a way that can be noticed."""
         who = self.random.choice(["anna", "carla", "ben"])
-        return Claim(
-            self.row(who).vector, self.random.choice([self.anna.bits(who), b"", b"\xff" if who == "ben" else b""])
-        )
+        vector = self.row(who).vector
+        members = self.random.choice([self.anna.bits(who), b"", b"\xff" if who == "ben" else b""])
+        # A claim without members offers a stable version, so it is about Ben too.
+        return Claim(vector if members else vector.meet(self.ben.held), members)
 
     def heard(self) -> tuple[Heard, ...]:
         return tuple(Heard(self.age(), self.random.randbytes(self.random.choice([0, 1, 2]))) for _ in range(3))

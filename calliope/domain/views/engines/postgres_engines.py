@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache, partial
 from typing import Any
+from weakref import WeakValueDictionary
 
 from anyio import CapacityLimiter, to_thread
 from sqlalchemy import AsyncAdaptedQueuePool, Connection, Engine, create_engine, event
@@ -33,6 +34,9 @@ _WAITING = (
     *("get_isolation_level", "set_isolation_level", "_hstore_oids"),
 )
 """The methods of a dialect that can wait for the server."""
+
+_turns = WeakValueDictionary[int, asyncio.Lock]()
+"""A lock for each busy connection. Threads keep no order, and a statement after its rollback joins the next batch."""
 
 
 class _Pool(AsyncAdaptedQueuePool):
@@ -152,8 +156,14 @@ def _in_thread(function: Callable[..., Any], *arguments: Any, **named: Any) -> A
         asyncio.get_running_loop()
     except RuntimeError:  # one of these methods calls another
         return call()
-    # With a shared limit, statements that wait for a lock could take all threads from the transaction that holds it.
-    return await_only(to_thread.run_sync(call, abandon_on_cancel=True, limiter=CapacityLimiter(1)))
+    user = arguments[0] if arguments else call  # the pool's proxy, a cursor or a connection; none while connecting
+    return await_only(_in_turn(getattr(user, "dbapi_connection", None) or getattr(user, "connection", user), call))
+
+
+async def _in_turn(connection: object, call: Callable[[], Any]) -> Any:
+    async with _turns.setdefault(id(connection), asyncio.Lock()):
+        # With a shared limit, statements that wait for a lock could take all threads from the transaction that has it.
+        return await to_thread.run_sync(call, abandon_on_cancel=True, limiter=CapacityLimiter(1))
 
 
 def _terminate(connection: Any) -> None:

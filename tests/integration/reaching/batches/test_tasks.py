@@ -1,6 +1,7 @@
 """A handler sends statements from several tasks."""
 
 import asyncio
+import threading
 from contextlib import suppress
 
 import pytest
@@ -193,6 +194,55 @@ async def test_a_batch_that_fails_during_the_statement_of_another_task_is_repeat
     projection.on(Placed)(add)
     await projection.catch_up()
     assert await numbers(view) == [1, 2]
+
+
+@pytest.mark.parametrize("statements", [1, 2])
+async def test_a_batch_that_fails_while_another_task_sends_a_long_queue_is_repeated(journal, view, statements):
+    async def add(record, rows):
+        await asyncio.gather(*tasks, return_exceptions=True)
+        for number in range(300):
+            rows.write(INSERT + " " * (number % statements), n=record.data.number)
+        if record.data.number == 2 and not tasks:
+            tasks.append(asyncio.create_task(rows.execute("SELECT 1")))
+            await asyncio.sleep(0)
+            raise ValueError("the service is away")
+
+    tasks = []
+    await order(journal, [1, 2])
+    projection = Projection("sold", journal, view, backoff=Backoff(0.001, 0.001))
+    projection.on(Placed)(add)
+    await projection.catch_up()
+    assert await view.fetch("SELECT n, count(*) FROM sold GROUP BY n ORDER BY n") == [(1, 300), (2, 300)]
+
+
+@pytest.mark.parametrize("view", ["psycopg2"], indirect=True)
+async def test_a_rollback_does_not_overtake_a_statement_whose_thread_is_late(journal, view):
+    class LateValue:  # psycopg2 adapts it in the worker thread, before it locks the connection
+        def __conform__(self, protocol):
+            return self
+
+        def getquoted(self):
+            has_begun.set()
+            is_repeated.wait(0.5)  # in vain, if the rollback waits for this statement
+            return b"1"
+
+    async def add(record, rows):
+        if not tasks:
+            connection = await rows.connection()
+            sending = connection.exec_driver_sql("INSERT INTO sold (n) VALUES (%s)", (LateValue(),))
+            tasks.append(asyncio.create_task(sending))
+            assert await asyncio.to_thread(has_begun.wait, 60)
+            raise ValueError("the service is away")
+        is_repeated.set()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await rows.execute(INSERT, n=record.data.number)
+
+    tasks, has_begun, is_repeated = [], threading.Event(), threading.Event()
+    await order(journal, [1])
+    projection = Projection("sold", journal, view, backoff=Backoff(0.001, 0.001))
+    projection.on(Placed)(add)
+    await projection.catch_up()
+    assert (has_begun.is_set(), await numbers(view)) == (True, [1])
 
 
 @in_sqlite

@@ -117,14 +117,14 @@ async def seconds_to_wake(node: Node, address: str) -> float:
 
 
 async def write_until_killed(devices: list[Node], process: "subprocess.Popen[str]") -> list[set[str]]:
-    """Let all devices write, kill the hub when each has some acknowledgements, and return what was acknowledged."""
+    """Let devices write, kill the hub after five writes for each on average, and return the acknowledged ones."""
     acknowledged: list[set[str]] = [set() for _ in devices]
 
     async def write(node: Node, items: set[str]) -> None:
         for number in count():
             await add(node, str(number))
             items.add(str(number))
-            if min(map(len, acknowledged)) >= 5:
+            if sum(map(len, acknowledged)) >= 5 * len(devices):  # a hub at full load wakes spaces slowly
                 process.kill()
                 tasks.cancel_scope.cancel()
 
@@ -160,7 +160,10 @@ async def measure(folder: Path, spaces: int, active: int, woken: int, seconds: f
                     times.append(1000 * await seconds_to_wake(node, address))
             print(f"wake a space and write to it: median {median(times):.0f} ms, longest {max(times):.0f} ms")
             await report(f"after {woken:,} more were opened and left", process.pid, seconds)
+            began = time.monotonic()
             acknowledged = await write_until_killed(devices, process)
+            served = sum(map(bool, acknowledged))
+            print(f"all write without a pause for {time.monotonic() - began:.0f} s: {served:,} of them are served")
     missing = await missing_count(folder, acknowledged)
     print(f"after a kill, {missing} of {sum(map(len, acknowledged)):,} acknowledged writes are missing")
     async with Registry.open(folder / "hub") as registry:

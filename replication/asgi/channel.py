@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 import anyio
 import msgpack  # type: ignore[import-untyped]
 from anyio.abc import ByteStream, SocketAttribute
-from anyio.streams.buffered import BufferedByteReceiveStream
 
 from calliope.errors import JournalBusyError
 from calliope.runtime.forks import keep_from_children
@@ -27,16 +26,16 @@ Socket = Callable[[], Path]
 
 NOT_SERVED = f"no worker has run the node for {TAKEOVER_SECONDS:g} seconds; nothing was written"
 
-_LOST = (anyio.BrokenResourceError, anyio.IncompleteRead, ConnectionError)
+_LOST = (anyio.BrokenResourceError, anyio.EndOfStream, ConnectionError)
 
 
 class Channel:
     """Sends and receives messages. Both raise `CutOffError` when the other side has gone."""
 
     def __init__(self, stream: ByteStream) -> None:
-        keep_from_children(stream.extra(SocketAttribute.raw_socket).fileno())
-        self._stream = stream
-        self._received = BufferedByteReceiveStream(stream)
+        self._stream, self._socket = stream, stream.extra(SocketAttribute.raw_socket)
+        keep_from_children(self._socket.fileno())
+        self._received = bytearray()
 
     async def send(self, *message: object) -> None:
         """Send a message."""
@@ -50,8 +49,8 @@ class Channel:
     async def receive(self) -> Any:
         """Return the next message, or raise the error that the other side has sent."""
         try:
-            length = int.from_bytes(await self._received.receive_exactly(4))
-            error, message = msgpack.unpackb(await self._received.receive_exactly(length), use_list=False)
+            length = int.from_bytes(await self._next(4))
+            error, message = msgpack.unpackb(await self._next(length), use_list=False)
         except _LOST as lost:
             raise CutOffError from lost
         if error is not None:
@@ -60,7 +59,18 @@ class Channel:
 
     async def aclose(self) -> None:
         """End the connection."""
+        if self._socket.fileno() >= 0:
+            anyio.notify_closing(self._socket)
         await anyio.aclose_forcefully(self._stream)
+
+    async def _next(self, count: int) -> bytearray:
+        while len(self._received) < count:
+            if self._socket.fileno() >= 0:  # the stream's own wait logs an error if it is cancelled as data arrive
+                await anyio.wait_readable(self._socket)
+            self._received += await self._stream.receive()
+        data = self._received[:count]
+        del self._received[:count]
+        return data
 
     async def _send(self, data: bytes) -> None:
         try:

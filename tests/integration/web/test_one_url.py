@@ -61,6 +61,11 @@ async def test_a_view_takes_the_sqlite_url_of_the_application(tmp_path, scheme):
         assert view.path == tmp_path / "shop.db"
 
 
+async def test_a_view_refuses_a_sqlite_url_with_options_of_its_driver(tmp_path):
+    with pytest.raises(ValueError, match="not the path of a SQLite file"):
+        SqlView(f"sqlite+aiosqlite:///{tmp_path}/shop.db?timeout=30", TABLE)
+
+
 async def test_a_view_never_shares_the_file_of_a_journal(tmp_path):
     (tmp_path / "link.db").symlink_to("shop.db")
     async with Journal.open(tmp_path / "shop.db"), SqlView(tmp_path / "link.db", TABLE) as view:

@@ -87,7 +87,9 @@ def _path_of(database: Any) -> Path:
         is_file = database.vendor == "sqlite" and (not shown.startswith("file:") or is_shared_memory(shown))
         path = shown if is_file else ""
     else:
-        shown, path = without_password(str(database)), re.sub(r"^sqlite(\+(aio|py)sqlite)?:///", "", str(database))
+        # A driver's options are refused below, because they would become a part of the file's name.
+        path = re.sub(r"^sqlite(\+(aio|py)sqlite(?!.*\?))?:///", "", str(database))
+        shown = without_password(str(database))
     if path in ("", ":memory:") or "://" in path:
         raise ValueError(
             f"{shown!r} is not the path of a SQLite file or a PostgreSQL URL; pass {IN_MEMORY!r} in a test, or an"

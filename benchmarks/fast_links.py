@@ -13,7 +13,7 @@ from statistics import median
 
 from benchmarks.setting import Setting
 from tests.integration.releases.backlogs import DEFAULTS
-from tests.integration.releases.driver import THIS_RELEASE, Replica, Site, checked_out, site_in
+from tests.integration.releases.driver import LAST_RELEASE, THIS_RELEASE, Replica, Site, checked_out, site_in
 
 BACKLOGS = {
     "small events": (10_000, 50, False),
@@ -30,10 +30,10 @@ def compare(setting: Setting) -> None:
     with setting.folder() as folder:
         releases = [THIS_RELEASE]
         try:
-            releases.append(checked_out("0.4.0", folder / "release"))
+            releases.append(checked_out(LAST_RELEASE, folder / "release"))
         except RuntimeError:
-            print("\nThe comparison with 0.4.0 is skipped: it needs the git history.")
-        print(f"\nOn a fast link: the best of {setting.rounds} rounds, and its ratio to 0.4.0. The goal is ≤ 1.10 x.")
+            print("\nThe comparison with the last release is skipped: it needs the git history.")
+        print(f"\nOn a fast link: the best of {setting.rounds} rounds, beside {LAST_RELEASE}. The goal is ≤ 1.10 x.")
         for name, (full, size, is_text) in BACKLOGS.items():
             count = setting.count(full)
             journals = [_journal(folder / f"{name} {n}", each, count, size, is_text) for n, each in enumerate(releases)]

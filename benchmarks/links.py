@@ -2,7 +2,7 @@
 
 slow      a device catches up with its hub at 20 kbit/s, and writes meanwhile
 metered   the bytes of typed text, of an idle device, and of one write among many nodes
-fast      catching up and writing on the loopback interface, beside release 0.4.0 from the git history
+fast      catching up and writing on the loopback interface, beside the last release from the git history
 """
 
 import argparse

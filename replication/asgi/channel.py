@@ -49,8 +49,8 @@ class Channel:
     async def receive(self) -> Any:
         """Return the next message, or raise the error that the other side has sent."""
         try:
-            length = int.from_bytes(await self._next(4))
-            error, message = msgpack.unpackb(await self._next(length), use_list=False)
+            length = int.from_bytes(await self._receive_exactly(4))
+            error, message = msgpack.unpackb(await self._receive_exactly(length), use_list=False)
         except _LOST as lost:
             raise CutOffError from lost
         if error is not None:
@@ -63,7 +63,7 @@ class Channel:
             anyio.notify_closing(self._socket)
         await anyio.aclose_forcefully(self._stream)
 
-    async def _next(self, count: int) -> bytearray:
+    async def _receive_exactly(self, count: int) -> bytearray:
         while len(self._received) < count:
             if self._socket.fileno() >= 0:  # the stream's own wait logs an error if it is cancelled as data arrive
                 await anyio.wait_readable(self._socket)

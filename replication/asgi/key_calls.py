@@ -99,7 +99,7 @@ class KeyCalls:
         """Answer each connection in a task. `listener.serve` would end the node when one cannot be accepted."""
         async with anyio.create_task_group() as tasks:
             while True:
-                await anyio.wait_readable(listener.extra(SocketAttribute.raw_socket))  # see `Channel._next`
+                await anyio.wait_readable(listener.extra(SocketAttribute.raw_socket))  # as `Channel` does
                 try:
                     tasks.start_soon(self._answer, await listener.accept())
                 except anyio.BrokenResourceError as error:  # such as too many open files

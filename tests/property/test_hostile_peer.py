@@ -97,9 +97,9 @@ class Liar:
 
     def claim(self) -> Claim:
         """Return a claim about the entries of others. About Ben it is true, or false in a way that can be noticed."""
-        who = self.random.choice(["anna", "carla", "ben"])
-        vector = self.row(who).vector
-        members = self.random.choice([self.anna.bits(who), b"", b"\xff" if who == "ben" else b""])
+        holder = self.random.choice(["anna", "carla", "ben"])
+        vector = self.row(holder).vector
+        members = self.random.choice([self.anna.bits(holder), b"", b"\xff" if holder == "ben" else b""])
         # A claim without members offers a stable version, so it is about Ben too.
         return Claim(vector if members else vector.meet(self.ben.held), members)
 

@@ -34,4 +34,4 @@ def test_it_reports_each_goal_and_skips_the_comparison_without_the_git_history(t
     text = printed(tmp_path, GIT_DIR=str(tmp_path / "none"))
     assert text.count("goal ≤") == 7
     assert text.count(" ms") == 8
-    assert "comparison with 0.4.0 is skipped" in text
+    assert "comparison with the last release is skipped" in text

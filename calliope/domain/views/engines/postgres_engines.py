@@ -156,8 +156,9 @@ def _in_thread(function: Callable[..., Any], *arguments: Any, **named: Any) -> A
         asyncio.get_running_loop()
     except RuntimeError:  # one of these methods calls another
         return call()
-    user = arguments[0] if arguments else call  # the pool's proxy, a cursor or a connection; none while connecting
-    return await_only(_in_turn(getattr(user, "dbapi_connection", None) or getattr(user, "connection", user), call))
+    target = arguments[0] if arguments else call  # the pool's proxy, a cursor or a connection; none while connecting
+    connection = getattr(target, "dbapi_connection", None) or getattr(target, "connection", target)
+    return await_only(_in_turn(connection, call))
 
 
 async def _in_turn(connection: object, call: Callable[[], Any]) -> Any:

@@ -7,8 +7,8 @@ WORKERS ?= 4
 ARGS ?=
 # `make soak FULL=1` runs all seeds and examples instead of a tenth, and new seeds too.
 export FULL
-# CI sets `selected` or `one`, which leave out variants of tests; see tests/selection.py.
-VARIANTS ?= all
+# `selected` and `one` leave out variants of tests; see tests/selection.py. Only CI and a plain `make test` use them.
+VARIANTS ?= $(if $(ARGS),all,$(if $(filter test,$@),selected,all))
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -25,13 +25,14 @@ PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python 
 # Most installed modules are never imported, so compiling them all would only cost time.
 INSTALL := -m pip install --quiet --no-compile --disable-pip-version-check
 
+# Folders are given as `testpaths`, so that a path in ARGS replaces them.
 # Left out: what needs psycopg 3 itself, for a journal, for keys or for the tests' PgBouncer.
-OLDER_TESTS := tests/integration/outbox tests/integration/reaching tests/integration/views tests/unit/domain/outbox \
+OLDER_TESTS := -o testpaths="tests/integration/outbox tests/integration/reaching tests/integration/views tests/unit/domain/outbox \
 	$(addprefix tests/integration/domain/test_,view_objects.py view_migrations.py views_in_tests.py cancelled_statements.py) \
-	$(addprefix tests/integration/domain/test_view_,changes.py engines.py moments.py) \
+	$(addprefix tests/integration/domain/test_view_,changes.py engines.py moments.py)" \
 	$(addprefix --ignore=tests/integration/,outbox/test_psycopg.py outbox/test_relays.py reaching/test_behind_a_pooler.py)
 
-LOWEST_TESTS = tests/unit tests/contract $(if $(filter one,$(VARIANTS)),-k "quick or TestPostgresStore or TestNatsStore")
+LOWEST_TESTS = -o testpaths="tests/unit tests/contract" $(if $(filter one,$(VARIANTS)),-k "quick or TestPostgresStore or TestNatsStore")
 
 RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS)
 PYTEST = $(BIN)/python $(RUN_TESTS)
@@ -75,9 +76,9 @@ demo: $(VENV)/.has-$(DEMO_EXTRA) $(if $(findstring --input,$(ARGS)),$(VENV)/.has
 
 # Quick tests only compute, and each further worker would collect them all again.
 test: WORKERS = 2
-test: VARIANTS = selected
 test: $(VENV)/.has-unit-tests  ## the quick tests, which need no server: run them after each edit
-	$(PYTEST) --dist worksteal -m quick tests/unit tests/architecture tests/contract $(ARGS)
+	$(PYTEST) --dist worksteal -m quick -o testpaths="tests/unit tests/architecture tests/contract" $(ARGS)
+	@echo "These were only quick tests. 'make test-all' also runs the slow ones, and takes the same ARGS."
 
 slow: $(VENV)/.has-dev  ## the tests between quick and long; they need PostgreSQL, PgBouncer, nginx, Tinyproxy and Chromium (.ci/run)
 	$(PYTEST) --dist worksteal -m "not quick and not soak" $(ARGS)

@@ -207,7 +207,6 @@ class ReplicaContract(ReplicaStateContract):
             ([log_entry("rome~1", 1, "events", [events(payload=b"")])], MalformedEntryError),
             ([log_entry("rome~1", 1, "events", [events(payload=b"\1\2")])], MalformedEntryError),
         ],
-        ids=str,
     )
     async def test_what_is_wrong_is_refused_with_all_that_came_with_it(
         self, replica: ReplicaStore, bad: list[LogEntry], error: type[LogEntryError]

@@ -26,7 +26,6 @@ from calliope.copying.manifest import (
     new_file,
     partial_folder,
     save_file,
-    sync_folder,
     write_manifest,
 )
 from calliope.copying.place import NOTE_ID
@@ -35,6 +34,7 @@ from calliope.journal import Journal
 from calliope.retention.ledger import LEDGER_ID, ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import version_of
+from calliope.stores.files import sync_folder
 from calliope.stores.opening import frozen, is_on_server, path_of
 from calliope.stores.protocol import EventStore
 from calliope.stores.read_only import ReadOnlyStore

@@ -20,6 +20,7 @@ import anyio
 import msgspec
 
 from calliope.copying.errors import CopyRefusedError
+from calliope.stores.files import sync_folder
 from calliope.stores.protocol import EventStore, head_of
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
@@ -110,13 +111,3 @@ def partial_folder(goal: Path) -> Iterator[Path]:
         yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-
-
-def sync_folder(folder: Path) -> None:
-    """Make the names in a folder durable. Windows cannot open a folder, and does not need this."""
-    if os.name != "nt":
-        descriptor = os.open(folder, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)

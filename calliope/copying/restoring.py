@@ -25,11 +25,11 @@ from calliope.copying.manifest import (
     partial_folder,
     read_manifest,
     save_file,
-    sync_folder,
 )
 from calliope.copying.place import NOTE_ID
 from calliope.retention.reader import WholeReader
 from calliope.runtime.shown_url import without_password
+from calliope.stores.files import sync_folder
 from calliope.stores.opening import is_on_server, opener, path_of
 from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
 from calliope.stores.record import Selection, StoredType

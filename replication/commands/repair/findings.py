@@ -13,6 +13,7 @@ from typing import Any, BinaryIO, Literal
 
 import msgspec
 
+from calliope.stores.files import sync_folder
 from calliope.stores.record import decode_plain
 from calliope.stores.versioned import Item
 from crdts import EncodedValue
@@ -145,5 +146,6 @@ def saved_file(path: Path, fingerprint: str, findings: Iterable[Finding]) -> Ite
             file.flush()
             os.fsync(descriptor)
         Path(partial).replace(path)
+        sync_folder(path.parent)
     finally:
         Path(partial).unlink(missing_ok=True)

@@ -19,7 +19,8 @@ from typing import Annotated
 
 import msgspec
 
-from calliope.copying.manifest import new_file, sync_folder
+from calliope.copying.manifest import new_file
+from calliope.stores.files import sync_folder
 from replication.errors import SpaceError
 from replication.spaces.tables import DeviceRow
 

@@ -22,8 +22,9 @@ from pathlib import Path
 from anyio import to_thread
 
 from calliope.copying import restore
-from calliope.copying.manifest import JOURNAL, sync_folder
+from calliope.copying.manifest import JOURNAL
 from calliope.errors import CalliopeError
+from calliope.stores.files import sync_folder
 from replication.errors import SpaceError
 from replication.spaces.backups import rows
 from replication.spaces.backups.copies import ALL_SPACES, note_copy

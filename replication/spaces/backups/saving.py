@@ -18,8 +18,9 @@ import anyio
 from anyio import to_thread
 
 from calliope.copying import back_up
-from calliope.copying.manifest import JOURNAL, partial_folder, sync_folder
+from calliope.copying.manifest import JOURNAL, partial_folder
 from calliope.errors import CalliopeError
+from calliope.stores.files import sync_folder
 from replication.errors import SpaceError
 from replication.spaces.backups import live_files, rows
 from replication.spaces.backups.copies import ALL_SPACES, note_copy, warn_of_moved

@@ -1,9 +1,6 @@
 """Acknowledgements are sent only after the sync: counted in SQLite's file layer, and with strace."""
 
 import re
-import shutil
-import subprocess
-import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Literal
@@ -13,6 +10,7 @@ import pytest
 from calliope.stores.sqlite import Durability
 from calliope.stores.sqlite import connection as sqlite_connection
 from tests.integration.crashes.faulty_file_layer import FaultyFileLayer
+from tests.integration.crashes.system_calls import has_strace, traced
 from tests.integration.journals.journal_workload import persist
 
 REQUESTS = 60
@@ -50,33 +48,15 @@ async def calls_in_the_file_layer(path: Path, durability: Durability = "full") -
     return calls
 
 
-def calls_by_strace(folder: Path) -> list[Call] | None:
-    """Return the system calls on the log of a process with one caller, or None if strace does not work here."""
-    strace = shutil.which("strace")
-    if strace is None:
-        return None
-    trace = folder / "trace"
-    command = [strace, "-f", "-y", "-o", str(trace), "-e", "trace=pwrite64,write,fsync,fdatasync", sys.executable]
-    command += ["-m", "tests.integration.journals.journal_workload", str(folder / "journal.db")]
-    command += ["--callers", "1", "--requests", str(REQUESTS)]
-    done = subprocess.run(command, stdout=subprocess.PIPE, check=False)
-    return _calls_of(trace.read_text()) if done.returncode == 0 else None
-
-
-def _calls_of(trace: str) -> list[Call]:
-    """Return the calls in order; for an acknowledgement its start counts, for all others their end."""
+def calls_by_strace(folder: Path) -> list[Call]:
+    """Return the system calls on the log of a process with one caller."""
+    program = ["tests.integration.journals.journal_workload", str(folder / "journal.db")]
+    program += ["--callers", "1", "--requests", str(REQUESTS)]
     calls: list[Call] = []
-    begun: dict[str, str] = {}
-    for line in trace.splitlines():
-        thread, _, call = line.partition(" ")
+    for call in traced("pwrite64,write,fsync,fdatasync", folder / "trace", *program):
         if re.search(r'\bwrite\(1<[^>]*>, "0 0 \d+ ', call):
             calls.append("acknowledge")
-        elif call.endswith("<unfinished ...>"):
-            begun[thread] = call.removesuffix("<unfinished ...>")
-            continue
-        elif "resumed>" in call:
-            call = begun.pop(thread, "") + call
-        if re.search(r"\bpwrite64\(\d+<[^>]*-wal>", call):
+        elif re.search(r"\bpwrite64\(\d+<[^>]*-wal>", call):
             calls.append("write")
         elif re.search(r"\bf(data)?sync\(\d+<[^>]*-wal>.*= 0", call):
             calls.append("sync")
@@ -104,8 +84,9 @@ async def test_the_check_detects_unsynced_acknowledgements_under_relaxed_durabil
 @pytest.mark.anyio
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])
 async def test_each_acknowledgement_follows_its_sync_at_the_system_call_level(tmp_path: Path) -> None:
-    calls = calls_by_strace(tmp_path)
-    if calls is None:
+    if has_strace():
+        calls = calls_by_strace(tmp_path)
+    else:
         print("strace does not work here: counted in SQLite's file layer instead")
         calls = await calls_in_the_file_layer(tmp_path / "counted.db")
     acknowledged, early = unsynced_acknowledgements(calls)

@@ -101,7 +101,7 @@ def test_what_is_removed_leaves_nothing_behind(crdt_type, change):
     made, other = crdt_type("a"), crdt_type("b")
     made.listen(other.apply)
     change(made)
-    value = made.value
+    value, untidy = made.value, made.copy("c")
     assert len(made.to_bytes()) > 1000
     assert not made.is_tidy
     made.tidy()
@@ -110,6 +110,20 @@ def test_what_is_removed_leaves_nothing_behind(crdt_type, change):
     assert made.value == other.value == value
     assert made == other
     assert max(len(made.to_bytes()), len(other.to_bytes())) < 100
+    other.merge(untidy)
+    untidy.merge(made)
+    assert untidy.value == other.value == value
+
+
+def test_a_merge_takes_the_total_of_a_counter_that_was_tidied_concurrently():
+    tidied = ORMap("a")
+    cart(tidied)
+    other = tidied.copy("b")
+    other.update("tea", PNCounter, PNCounter.increment)
+    tidied.tidy()
+    for target, source in ((other.copy("c"), tidied), (tidied.copy("d"), other)):
+        target.merge(source)
+        assert target.value == {"milk": 500, "tea": 1}
 
 
 def test_only_what_every_replica_has_applied_is_forgotten():

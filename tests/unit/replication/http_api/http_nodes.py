@@ -92,18 +92,20 @@ def node_of(network: MemoryNetwork, replica_id: str, peers: tuple[str, ...] = ()
 
 
 @asynccontextmanager
-async def api_of(node: Node, token: bytes = b"") -> AsyncIterator[Api]:
-    async with TestClient(TestServer(application(node, token))) as client:
+async def api_of(node: Node, token: bytes = b"", **options) -> AsyncIterator[Api]:
+    async with TestClient(TestServer(application(node, token, **options))) as client:
         yield Api(node, client)
 
 
 @asynccontextmanager
-async def api(replica_id: str = "berlin", *, peers: tuple[str, ...] = (), token: bytes = b"") -> AsyncIterator[Api]:
+async def api(
+    replica_id: str = "berlin", *, peers: tuple[str, ...] = (), token: bytes = b"", **options
+) -> AsyncIterator[Api]:
     """Open a node and its API; none of its peers answers."""
     async with (
         MemoryNetwork() as network,
         node_of(network, replica_id, peers) as node,
-        api_of(node, token) as opened,
+        api_of(node, token, **options) as opened,
     ):
         yield opened
 

@@ -17,6 +17,7 @@ from replication.commands.credentials import access_of, read_tokens
 from replication.core.snapshots.progress import SnapshotProgress
 from replication.http_api import feeds
 from replication.http_api.guard import callers, tickets
+from replication.http_api.page.settings import PageSettings
 from replication.http_api.rights import OPEN, needed_by
 from replication.http_api.route_declarations import FEED, taken_by
 from replication.http_api.server import Access, RefusedRequestError, Rights, Token, answer, application, guarded
@@ -49,9 +50,9 @@ def bearer(name):
 
 
 @asynccontextmanager
-async def shop(access=None):
+async def shop(access=None, **options):
     """Open a node with names inside and outside the prefix "shop/", whose events cause each other."""
-    async with api(token=Access(*TOKENS.values(), origins=[APP]) if access is None else access) as berlin:
+    async with api(token=Access(*TOKENS.values(), origins=[APP]) if access is None else access, **options) as berlin:
         cause = await say(berlin, "secret/a")
         for name in ("shop/a", "secret/b", "shop/z"):
             with caused_by(cause):
@@ -104,18 +105,18 @@ async def test_a_route_without_a_declaration_needs_all_rights():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("caller", TOKENS)
-async def test_each_token_reaches_the_routes_of_its_rights(caller):
+@pytest.mark.parametrize(("caller", "has_buttons"), [*((name, True) for name in TOKENS), ("manager", False)])
+async def test_each_token_reaches_the_routes_of_its_rights(caller, has_buttons):
     whole_node = ("/metrics", "/erasures", "/members", "/ui/data/followers", "/ui/data/processes", "/ui/data/jobs")
     whole_node += ("/ui/data/activity", "/ui/data/process-list", "/ui/data/outboxes")
-    async with shop() as berlin:
+    async with shop(page=PageSettings(allow_changes=has_buttons)) as berlin:
         for route, path, url in requests_of(berlin, "shop/a"):
             if route.method in ("GET", "HEAD") or path == "/ticket":
                 is_allowed = not (path in whole_node and "shop" in caller)
             elif path.startswith(("/key", "/stream")):
                 is_allowed = "reader" not in caller
-            else:  # the page's buttons are switched off
-                is_allowed = caller == "manager" and not path.startswith("/ui")
+            else:
+                is_allowed = caller == "manager" and (has_buttons or not path.startswith("/ui"))
             assert (await status(berlin, url, route.method, **bearer(caller)) != 403) == is_allowed, (route, url)
 
 

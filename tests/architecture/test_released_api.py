@@ -11,6 +11,7 @@ import sys
 import warnings
 from collections.abc import Iterator
 from enum import EnumType
+from itertools import zip_longest
 from pathlib import Path
 
 import pytest
@@ -40,22 +41,25 @@ def parameters(listed: str) -> list[str]:
 
 
 def lacking(function: object, listed: str) -> list[str]:
-    """Return the arguments that a function took and takes no longer, and new ones that a call must give."""
+    """Describe each change of the arguments that breaks a call of the listed signature."""
     now = inspect.signature(function).parameters  # type: ignore[arg-type]
     takes_any = any(parameter.kind is parameter.VAR_KEYWORD for parameter in now.values())
     released = [name.lstrip("*").removesuffix("=") for name in parameters(listed) if name != "*"]
     gone = [name for name in released if name not in now and not takes_any]
     positional = [name.removesuffix("=") for name in _before_star(parameters(listed))]
     places = [name for name, parameter in now.items() if parameter.kind is not parameter.KEYWORD_ONLY]
-    moved = [name for name, place in zip(positional, places, strict=False) if name != place and not takes_any]
+    moved = [name for name, place in zip_longest(positional, places) if name not in (None, place) and not takes_any]
     demanded = [
         name
         for name, parameter in now.items()
-        if name not in released
+        if name not in parameters(listed)
         and parameter.default is parameter.empty
         and parameter.kind not in (parameter.VAR_KEYWORD, parameter.VAR_POSITIONAL)
     ]
-    return gone + moved + demanded
+    faults = (
+        dict.fromkeys(demanded, "is now required") | dict.fromkeys(moved, "has moved") | dict.fromkeys(gone, "is gone")
+    )
+    return [f"the argument {name} {fault}" for name, fault in faults.items()]
 
 
 def _before_star(names: list[str]) -> list[str]:
@@ -69,8 +73,9 @@ def faults_of(name: str, members: list[str]) -> Iterator[str]:
     for listed in members:
         word = listed.strip().partition("(")[0]
         place = owner if listed.startswith(" ") else module
+        path = f"{name}.{word}" if place is module else f"{name}.{getattr(owner, '__name__', owner)}.{word}"
         if not hasattr(place, word):
-            yield f"{name}: {word} is gone"
+            yield f"{path} is gone"
             continue
         found = getattr(place, word)
         if not listed.startswith(" "):
@@ -78,7 +83,7 @@ def faults_of(name: str, members: list[str]) -> Iterator[str]:
         if (name, word) in MADE_BY_CALLIOPE:
             continue
         if "(" in listed and callable(found) and not isinstance(found, EnumType):  # Python defines its arguments
-            yield from (f"{name}: {word}: {argument}" for argument in lacking(found, listed))
+            yield from (f"{path}: {fault}" for fault in lacking(found, listed))
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -89,6 +94,21 @@ def test_released_modules_still_offer_their_names(release: str):
         warnings.simplefilter("ignore", DeprecationWarning)
         faults = [fault for name, members in modules.items() for fault in faults_of(name, members)]
     assert not faults, "\n".join(faults)
+
+
+@pytest.mark.parametrize(
+    ("function", "faults"),
+    [
+        (lambda key=0, prefix="", new=0: None, []),
+        (lambda key: None, ["prefix is gone"]),
+        (lambda key, prefix: None, ["prefix is now required"]),
+        (lambda key, prefix="", *, new: None, ["new is now required"]),
+        (lambda key, new=0, prefix="": None, ["prefix has moved"]),
+        (lambda key, *, prefix="": None, ["prefix has moved"]),
+    ],
+)
+def test_each_breaking_change_of_arguments_is_found(function, faults):
+    assert lacking(function, "get(key, prefix=)") == [f"the argument {fault}" for fault in faults]
 
 
 def test_an_old_path_names_the_new_one_and_is_the_same_module():

@@ -1,7 +1,7 @@
 """Shell scripts and HTTP clients keep working: commands, options and routes of each release still exist.
 
-`python -m tests.architecture.test_released_commands` prints those of this commit, for the next list; `list_api.py` says
-where that goes.
+`python -m tests.architecture.test_released_commands` prints those of this commit, for the next list; CONTRIBUTING.md
+says where that goes.
 """
 
 from collections.abc import Iterator
@@ -9,14 +9,10 @@ from pathlib import Path
 
 import click
 import pytest
-from aiohttp import web
 
+from replication import Node
 from replication.commands.application import application
-from replication.http_api import stream_routes
-from replication.http_api.cluster import cluster_routes
-from replication.http_api.guard import ticket_routes
-from replication.http_api.keys import key_routes
-from replication.http_api.keys.document_routes import add_documents
+from replication.http_api import server
 
 RELEASES = sorted(Path(__file__).parent.glob("released_commands_*.txt"))
 
@@ -34,13 +30,9 @@ def offered_by(command: click.Command, path: str = "") -> Iterator[str]:
 
 
 def offered() -> set[str]:
-    routes = [route for module in (cluster_routes, key_routes, stream_routes, ticket_routes) for route in module.routes]
-    add_documents(documents := web.Application())
-    return {
-        *offered_by(application),
-        *(f"{route.method} {route.path}" for route in routes),
-        *(f"{route.method} {route.resource.canonical}" for route in documents.router.routes()),
-    }
+    routes = server.application(Node.open("memory://", replica_id="berlin")).router.routes()
+    named = (f"{route.method} {route.resource.canonical}" for route in routes if route.method != "HEAD")
+    return {*offered_by(application), *named}
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda file: file.stem)

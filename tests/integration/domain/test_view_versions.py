@@ -4,7 +4,6 @@ import sqlite3
 import tarfile
 from contextlib import closing
 from dataclasses import dataclass
-from pathlib import Path
 
 import anyio
 import pytest
@@ -16,10 +15,10 @@ from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.sql_view import SqlView
 from tests.integration.domain.clubs import JOIN, MEMBERS, Club, Joined, deleting, emails, opened_club, until
 from tests.integration.domain.view_engines import DRIVERS, with_driver
+from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
 
-STORED = Path(__file__).parents[2] / "data" / "stored"
 
 WIDER = (
     "CREATE TABLE IF NOT EXISTS member (id TEXT PRIMARY KEY, email TEXT, release INTEGER)",
@@ -204,12 +203,12 @@ async def test_two_projections_share_a_database_but_no_table(club):
 
 
 def unpacked(sample, folder):
-    with tarfile.open(STORED / f"{sample}.tar.gz") as tar:
+    with tarfile.open(sample) as tar:
         tar.extractall(folder, filter="data")
     return Journal.open(folder / "shop.db", keys=folder / "keys.db")
 
 
-@pytest.mark.parametrize("sample", ["views-0.1.0", "views-0.2.4"])
+@for_each_sample("views-0.*.tar.gz")
 async def test_projections_of_a_release_that_share_tables_continue_and_lose_no_row(sample, tmp_path):
     async with unpacked(sample, tmp_path) as journal:
         await journal.event_stream("till", Sold).persist(Sold(5))
@@ -228,7 +227,7 @@ async def test_projections_of_a_release_that_share_tables_continue_and_lose_no_r
                 assert await one.fetch(f"SELECT * FROM {table}") == [(300,), (120,), (5,)]
 
 
-@pytest.mark.parametrize("sample", ["views-2", "6b1ff1f/views-2", "8267b72/views-2"])
+@for_each_sample("views-2.tar.gz")
 async def test_a_stored_version_is_read(sample, tmp_path):
     async with unpacked(sample, tmp_path) as journal, SqlView(tmp_path / "shared.db", SALES) as view:
         with closing(sqlite3.connect(tmp_path / "shared.db", isolation_level=None)) as connection:
@@ -239,11 +238,9 @@ async def test_a_stored_version_is_read(sample, tmp_path):
         assert await view.fetch("SELECT * FROM sales") == [(300,), (120,), (1,)]
 
 
-@pytest.mark.parametrize(
-    ("sample", "expected"),
-    [("views-0.2.4", {"b": ""}), ("views-2", {}), ("6b1ff1f/views-2", {}), ("8267b72/views-2", {})],
-)
-async def test_a_stored_view_continues_with_the_erasure_that_it_lacks(sample, expected, tmp_path):
+@for_each_sample("views-*2*.tar.gz")
+async def test_a_stored_view_continues_with_the_erasure_that_it_lacks(sample, tmp_path):
+    expected = {"b": ""} if sample.name == "views-0.2.4.tar.gz" else {}
     async with unpacked(sample, tmp_path) as journal:
         club = Club(tmp_path, journal, tmp_path / "members.db")
         async with club.view() as view:

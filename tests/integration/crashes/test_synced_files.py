@@ -13,6 +13,7 @@ from calliope import Journal
 from calliope.copying import back_up, restore
 from replication.commands.repair.findings import saved_file
 from replication.spaces import Registry, back_up_hub, move_in, move_out, restore_hub
+from replication.spaces.backups import saving
 from replication.spaces.backups.manifest import backups_in
 from tests.data.stored import write_archive
 from tests.integration.crashes.system_calls import has_strace, traced
@@ -104,6 +105,7 @@ async def use_hubs(folder: Path) -> None:
         async with hub_in(folder / "srv", keys=True) as hub:
             await add_guests(hub)
         done("the application")
+        saving.RECENT_SECONDS = 0  # or the second backup would copy these new files again
         for step in ("back_up_hub", "a backup of links"):
             await back_up_hub(registry, folder / "backups", keys=folder / "keys")
             done(step)
@@ -124,6 +126,7 @@ def test_keys_registries_backups_and_restores_are_durable(tmp_path):
     # The application does not sync its own file. That shows that the check can fail.
     assert {Path(each).name for each in found.pop("the application")} == {"view.txt"}
     assert "move_in" in found
+    assert [file.stat().st_nlink for file in tmp_path.glob("backups/*/spaces/*/journal.db")] == [2, 2]
     assert {step: files for step, files in found.items() if files} == {}
 
 

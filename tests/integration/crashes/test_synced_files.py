@@ -5,12 +5,14 @@ import re
 import sys
 from collections.abc import Iterable
 from pathlib import Path
+from unittest.mock import patch
 
 import anyio
 import pytest
 
 from calliope import Journal
 from calliope.copying import back_up, restore
+from calliope.stores.files import sync_folder
 from replication.commands.repair.findings import saved_file
 from replication.spaces import Registry, back_up_hub, move_in, move_out, restore_hub
 from replication.spaces.backups import saving
@@ -128,6 +130,12 @@ def test_keys_registries_backups_and_restores_are_durable(tmp_path):
     assert "move_in" in found
     assert [file.stat().st_nlink for file in tmp_path.glob("backups/*/spaces/*/journal.db")] == [2, 2]
     assert {step: files for step, files in found.items() if files} == {}
+
+
+def test_a_folder_that_allows_only_writing_is_synced_with_all_others(tmp_path):
+    with patch("os.open", side_effect=PermissionError), patch("os.sync") as sync:  # root could open any real folder
+        sync_folder(tmp_path)
+    sync.assert_called_once_with()
 
 
 if __name__ == "__main__":

@@ -6,6 +6,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+PATIENCE_SECONDS = 300
+
 
 def has_strace() -> bool:
     """Return whether strace is installed, and may trace a process here."""
@@ -18,7 +20,7 @@ def traced(names: str, trace: Path, module: str, *arguments: str) -> Iterator[st
     A write to the standard output counts when it starts, and any other call when it ends.
     """
     command = ["strace", "-f", "-y", "-o", trace, "-e", f"trace={names}", sys.executable, "-m", module, *arguments]
-    subprocess.run(command, stdout=subprocess.PIPE, check=True)
+    subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=PATIENCE_SECONDS)
     begun: dict[str, str] = {}
     for line in trace.read_text().splitlines():
         thread, call = line.split(maxsplit=1)

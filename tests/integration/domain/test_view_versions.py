@@ -238,7 +238,7 @@ async def test_a_stored_version_is_read(sample, tmp_path):
         assert await view.fetch("SELECT * FROM sales") == [(300,), (120,), (1,)]
 
 
-@for_each_sample("views-*2*.tar.gz")
+@for_each_sample("views-*2*.tar.gz")  # views-0.2.4 and each views-2
 async def test_a_stored_view_continues_with_the_erasure_that_it_lacks(sample, tmp_path):
     expected = {"b": ""} if sample.name == "views-0.2.4.tar.gz" else {}
     async with unpacked(sample, tmp_path) as journal:

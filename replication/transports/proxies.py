@@ -73,11 +73,18 @@ class Proxies:
         self.is_required = isinstance(choice, str)
         self._name, self._url = ("proxy", choice or "") if choice is not None else _variable(environment, "https_proxy")
         self._is_of_system = choice is None and self._name not in environment
-        if self._is_of_system:
-            self._name, self._url = "the system's proxy", _system_proxies().get("https", "")
         self._exempt = _variable(environment, "no_proxy")[1].lower().replace(",", " ").split()
         if self.is_required:
             parsed_proxy(self._name, self._url)
+
+    def may_lead_to(self, host: str, port: int) -> bool:
+        """Return whether a peer can have a proxy, without reading the system's settings."""
+        host = host.lower().removesuffix(".")
+        if is_loopback(host) or is_unspecified(host) or host.endswith(".localhost"):
+            return False
+        if any(_exempts(entry, host, port) for entry in self._exempt):
+            return False
+        return bool(self._url) or (self._is_of_system and _system_proxies is not dict)  # `dict`: it has no settings
 
     def to(self, host: str, port: int) -> Proxy | None:
         """Return the proxy for a peer; None if the peer is dialled directly.
@@ -86,10 +93,11 @@ class Proxies:
             ValueError: the variable does not name an HTTP proxy.
         """
         host = host.lower().removesuffix(".")
-        if not self._url or is_loopback(host) or is_unspecified(host) or host.endswith(".localhost"):
+        if not self.may_lead_to(host, port):
             return None
-        if any(_exempts(entry, host, port) for entry in self._exempt) or (self._is_of_system and _system_exempts(host)):
-            return None
+        if self._is_of_system:  # read as late as possible: on macOS, that can crash a forked process
+            url = _system_proxies().get("https")
+            return parsed_proxy("the system's proxy", url) if url and not _system_exempts(host) else None
         return parsed_proxy(self._name, self._url)
 
 

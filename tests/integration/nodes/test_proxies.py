@@ -150,6 +150,15 @@ async def test_a_peer_that_answers_directly_is_reached_whatever_the_variable_say
         assert middle.heads == []
 
 
+async def test_the_settings_of_the_system_are_not_read_if_the_peer_answers_directly(monkeypatch):
+    reads = []
+    monkeypatch.setattr(dialling_module, "HEAD_START_SECONDS", SECONDS)
+    monkeypatch.setattr("replication.transports.proxies._system_proxies", lambda: reads.append(1) or {})
+    async with listening(secret=SECRET) as peer, dialling(secret=SECRET) as node, within(SECONDS):
+        assert await carries(await node.connect(f"inside.test:{port_of(peer.transport.address)}"), peer)
+    assert reads == []
+
+
 async def test_a_direct_way_that_is_slow_still_wins_over_a_proxy_that_never_answers(monkeypatch):
     monkeypatch.setattr(dialling_module, "HEAD_START_SECONDS", 0)
     async with proxy(answer=b"") as middle, listening(secret=SECRET) as peer:

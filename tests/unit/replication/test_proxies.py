@@ -110,3 +110,10 @@ def test_the_proxy_of_the_system_stands_in_for_the_variable(monkeypatch, choice,
     monkeypatch.setattr("replication.transports.proxies._system_proxies", lambda: {"https": "http://system:1"})
     monkeypatch.setattr("replication.transports.proxies._system_exempts", lambda host: host == "office")
     assert Proxies(choice, variables).to(host, 443) == expected
+
+
+def test_the_settings_of_the_system_are_not_read_for_an_exempt_peer(monkeypatch):
+    monkeypatch.delattr("replication.transports.proxies._system_proxies")
+    monkeypatch.delattr("replication.transports.proxies._system_exempts")
+    assert Proxies(None, {"no_proxy": "*"}).to("hub.test", 443) is None
+    assert Proxies(None, {}).to("127.0.0.1", 443) is None

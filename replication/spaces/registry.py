@@ -160,22 +160,29 @@ class Registry:
     async def note_restore(self, space: str | None = None) -> None:
         """Tell the hub of restored files or a restored disk image, which it may not notice. None means all spaces.
 
-        Each writing device may then bring back, once, removals and the writes of removed devices.
+        Each writing device may then bring back, once, removals and the writes of removed devices. A space refuses
+        updates of expired keys until it has caught up with its devices. Both also hold for a space that is open.
 
         Raises:
             SpaceError: the space is unknown.
+            TimeoutError: the restore is noted, but a running hub has not applied it.
         """
 
-        def note(connection: sqlite3.Connection) -> None:
-            if space is not None:
-                unsettle_all(connection, _id_of(connection, space))
-                return
-            connection.execute("UPDATE folder SET noted_at = ?", (time.time(),))
-            for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted").fetchall():
+        def note(connection: sqlite3.Connection) -> list[tuple[str, int]]:
+            if space is None:
+                connection.execute("UPDATE folder SET noted_at = ?", (time.time(),))
+                ids = [space_id for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted")]
+            else:
+                ids = [_id_of(connection, space)]
+            for space_id in ids:
                 unsettle_all(connection, space_id)
+            may_be_open = {space_id for (space_id,) in connection.execute("SELECT id FROM spaces WHERE due = 0")}
+            return [self._add_change(connection, space_id) for space_id in ids if space_id in may_be_open]
 
-        await self.tables.transaction(note)
+        changes = await self.tables.transaction(note)
         _log.warning("after a restore: %s", REGISTRY_REMEDY)
+        for space_id, number in changes:
+            await self._until_applied(space_id, number, lambda _: None)
 
     async def new_secret(self, space: str, device: str) -> str:
         """Disconnect a device, end its secret, and return a new one. The device keeps its name and its journal.
@@ -250,7 +257,7 @@ class Registry:
 
         def delete(connection: sqlite3.Connection) -> str:
             space_id = row_of(connection, space).id
-            for table in ("devices", "restores", "settled", "sightings", "digests"):
+            for table in ("devices", "restores", "recoveries", "settled", "sightings", "digests"):
                 connection.execute(f"DELETE FROM {table} WHERE space = ?", (space_id,))
             connection.execute("UPDATE spaces SET is_deleted = 1, token = NULL, due = NULL WHERE id = ?", (space_id,))
             return space_id
@@ -296,14 +303,15 @@ class Registry:
         self, change: Callable[[sqlite3.Connection], str], without_hub: Callable[[str], None] = lambda space_id: None
     ) -> None:
         """Store a change that returns the id of its space, and wait until a running hub has applied it. Internal."""
+        added = await self.tables.transaction(lambda connection: self._add_change(connection, change(connection)))
+        await self._until_applied(*added, without_hub)
 
-        def store(connection: sqlite3.Connection) -> tuple[str, int]:
-            space_id = change(connection)
-            number = connection.execute("INSERT INTO changes (space) VALUES (?)", (space_id,)).lastrowid or 0
-            note_change(connection, self.folder, number)
-            return space_id, number
+    def _add_change(self, connection: sqlite3.Connection, space_id: str) -> tuple[str, int]:
+        number = connection.execute("INSERT INTO changes (space) VALUES (?)", (space_id,)).lastrowid or 0
+        note_change(connection, self.folder, number)
+        return space_id, number
 
-        space_id, number = await self.tables.transaction(store)
+    async def _until_applied(self, space_id: str, number: int, without_hub: Callable[[str], None]) -> None:
         self.on_change()
         with anyio.move_on_after(CONFIRMING_SECONDS):
             while await self.tables.rows("SELECT 1 FROM changes WHERE number = ?", number):

@@ -7,6 +7,9 @@ and like removals that a device has made. Nothing proves the difference, so the 
 * An unsettled writer may bring removals, and entries of unsettled devices that were removed.
 * It is settled when the space has everything that it had when it connected. All rules then apply to it again.
 
+The space may also have lost the renewal of a key, so its node must *recover* (`core/quorums/recovery.py`). The table
+`recoveries` lists the spaces whose journals do not know that yet.
+
 Only the hub's own files or its operator say that there was a restore, never a device. Readers are never believed.
 """
 
@@ -42,6 +45,18 @@ def unsettle_all(connection: sqlite3.Connection, space_id: str) -> None:
     """Note a restore at an unknown time. Any fence may have been set after it, and be too low."""
     connection.execute("DELETE FROM settled WHERE space = ?", (space_id,))
     connection.execute("REPLACE INTO restores VALUES (?, ?)", (space_id, time.time()))
+    _demand_recovery(connection, space_id)
+
+
+def _demand_recovery(connection: sqlite3.Connection, space_id: str) -> None:
+    connection.execute("INSERT OR IGNORE INTO recoveries VALUES (?)", (space_id,))
+
+
+async def recover_if_restored(tables: Tables, space_id: str, node: SpaceNode) -> None:
+    """Tell the node of an open space of a restore that only the registry knows. A kill only repeats this."""
+    if await tables.rows("SELECT 1 FROM recoveries WHERE space = ?", space_id):
+        await node.recover()
+        await tables.rows("DELETE FROM recoveries WHERE space = ?", space_id)
 
 
 def note_chown(connection: sqlite3.Connection, folder: Folder) -> int:
@@ -79,6 +94,7 @@ def note_folder(connection: sqlite3.Connection, folder: Folder) -> bool:
         )
         for (space_id,) in connection.execute("SELECT id FROM spaces WHERE NOT is_deleted").fetchall():
             unsettle_members(connection, space_id)
+            _demand_recovery(connection, space_id)
     [number] = connection.execute("SELECT coalesce(max(seq), 0) FROM sqlite_sequence").fetchone()
     last, written = folder.last_change(), connection.execute("SELECT written FROM last_change").fetchone()
     is_same_file = written == (folder.last_change_written(),)

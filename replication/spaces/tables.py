@@ -55,6 +55,7 @@ _SCHEMA = (
 _ADDED = (
     "CREATE TABLE IF NOT EXISTS folder (lock_changed INTEGER NOT NULL, noted_at REAL, must_warn INTEGER NOT NULL)",
     "CREATE TABLE IF NOT EXISTS restores (space TEXT PRIMARY KEY, noted_at REAL NOT NULL) WITHOUT ROWID",
+    "CREATE TABLE IF NOT EXISTS recoveries (space TEXT PRIMARY KEY) WITHOUT ROWID",
     "CREATE TABLE IF NOT EXISTS settled (space TEXT, name TEXT, PRIMARY KEY (space, name)) WITHOUT ROWID",
     """CREATE TABLE IF NOT EXISTS details (
         space TEXT PRIMARY KEY,

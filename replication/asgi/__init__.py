@@ -9,6 +9,7 @@ websockets.py           WebSockets
 shared_replicator.py    `SharedReplicator`: keys in every worker; shared_updates.py follows them
 key_calls.py            the node's side of these calls; channel.py carries them
 shared_records.py       records in every worker; record_calls.py is the node's side, and dialogues.py carries the calls
+shared_queries.py       which index answers a query; own_index.py is that of a worker with other classes
 """
 
 from replication.asgi.shared_application import SharedApplication

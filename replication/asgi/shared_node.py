@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -115,7 +115,7 @@ class SharedNode(SharedApplication):
     async def _running(self) -> AsyncIterator[None]:
         if self._socket is None:
             self._backend.reset()
-        async with super()._running():
+        async with aclosing(self._backend.queries), super()._running():
             yield
 
     async def _ask(self, *call: object) -> Any:

@@ -93,3 +93,14 @@ async def test_like_keeps_its_meaning_with_any_pattern(things):
         assert len(await things.find(where)) == 1
         assert await things.find(where.replace("LIKE", "NOT LIKE")) == {}
     assert await things.find("site NOT LIKE :p", p=None) == {}
+
+
+async def test_a_long_text_is_refused_and_no_word_is_dropped(things):
+    words = [f"w{number}" for number in range(65)]
+    await things.insert_many({str(count): Inspection(" ".join(words[:count])) for count in (63, 64)})
+    assert [*await things.search(" ".join(words[:64] * 2).ljust(4096))] == ["64"]
+    for text, reason in [("-".join(words), "64 different words, not 65"), ("a" * 4097, "4,096 characters, not 4,097")]:
+        with pytest.raises(ValueError, match=reason):
+            await things.search(text)
+        with pytest.raises(ValueError, match=reason):
+            things.watch_search(text)

@@ -1,0 +1,151 @@
+"""While workers have different classes, each query gives a worker what its own `get` gives."""
+
+import tempfile
+from contextlib import aclosing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Literal
+
+import anyio
+import pytest
+
+from calliope import JournalBusyError
+from replication.asgi import key_calls, own_index
+from replication.records import StoredAs
+from tests.integration.records.test_workers import anyio_backend as anyio_backend
+from tests.integration.records.test_workers import nodes as nodes
+from tests.unit.replication.records.devices import alone
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+
+@dataclass
+class Old:
+    city: str
+    kind: Literal["shop", "fax"] = "shop"
+
+
+@dataclass
+class New:
+    town: Annotated[str, StoredAs("city")]
+    kind: Literal["shop", "web"] = "shop"
+    note: str = "none"
+
+
+def own_indexes():
+    return [*Path(tempfile.gettempdir()).glob("calliope-index-*")]
+
+
+async def check_new_worker(records):
+    """An old worker runs the node, and has stored Graz and the fax in Lyon."""
+    new = await records.collection("customers", New, search=["town", "note"])
+    graz, porto = {"graz": New("Graz")}, {"porto": New("Porto", "web", "blocked")}
+    await new.insert_many(porto)
+    assert await new.find() == graz | porto
+    assert await new.find("note = 'none'") == graz
+    assert await new.find(order_by="town", offset=1, limit=1) == await new.search("block") == porto
+    assert [*await new.unreadable()] == ["lyon"]
+    assert await records.sql("SELECT max(town), sum(unsynced('customers', id)) FROM customers") == [("Porto", 2)]
+    with pytest.raises(ValueError, match="no such column: city"):
+        await new.find("city = 'Graz'")
+    async with aclosing(aiter(new.watch_search("paid"))) as paid:
+        assert await anext(paid) == {}
+        expected = {}
+        for name in ("graz", "porto"):  # the old class sees no change in the one, and cannot read the other
+            async with new.edit(name) as expected[name]:
+                expected[name].note = "paid"
+            assert await anext(paid) == expected
+        await new.delete(expected)
+        assert await anext(paid) == {}
+
+
+async def test_a_new_worker_finds_what_its_own_class_reads(nodes):
+    async with nodes[0].running(), nodes[1].running():
+        old = await nodes[0].records.collection("customers", Old)
+        await old.insert_many({"graz": Old("Graz"), "lyon": Old("Lyon", "fax")})
+        assert len(await old.find()) == 2
+        assert not own_indexes()
+        await check_new_worker(nodes[1].records)
+    assert not own_indexes()
+
+
+async def test_a_watch_goes_on_when_its_worker_takes_over_and_the_copy_is_deleted(nodes, monkeypatch):
+    monkeypatch.setattr(key_calls, "ENDING_SECONDS", 0)
+    ends, has_ended = anyio.Event(), anyio.Event()
+
+    async def old_worker(task_status):
+        async with nodes[0].running():
+            task_status.started(await nodes[0].records.collection("customers", Old))
+            await ends.wait()
+        has_ended.set()
+
+    async with anyio.create_task_group() as tasks:
+        await (await tasks.start(old_worker)).insert(Old("Graz"), id="graz")
+        async with nodes[1].running():
+            new = await nodes[1].records.collection("customers", New)
+            async with aclosing(aiter(new.watch())) as results:
+                assert await anext(results) == {"graz": New("Graz")}
+                assert own_indexes()
+                ends.set()
+                await has_ended.wait()
+                await new.delete("graz")
+                assert await anext(results) == {}
+                assert not own_indexes()
+
+
+async def test_a_query_shows_no_part_of_a_transaction(nodes, monkeypatch):
+    row, moves = own_index._row, ["Lyon"]
+
+    async def read_and_move(*arguments):
+        found = await row(*arguments)
+        if moves:
+            async with nodes[0].records.transaction() as change:
+                (await change.edit(old, "a")).city = (await change.edit(old, "b")).city = moves.pop()
+        return found
+
+    monkeypatch.setattr(own_index, "_row", read_and_move)
+    monkeypatch.setattr(own_index, "ROUNDS_MAX", 2)
+    async with nodes[0].running(), nodes[1].running():
+        old = await nodes[0].records.collection("customers", Old)
+        new = await nodes[1].records.collection("customers", New)
+        await old.insert_many(dict.fromkeys("ab", Old("Graz")))
+        assert await new.find() == dict.fromkeys("ab", New("Lyon"))
+        moves += "123456"
+        await old.replace("a", Old("Porto"), was=Old("Lyon"))
+        with pytest.raises(JournalBusyError, match="declares customers differently"):
+            await new.find()
+
+
+@pytest.mark.parametrize("where", ["node", "worker", "worker with another index"])
+async def test_a_page_is_full_although_a_validator_refuses_old_records(nodes, tmp_path, where):
+    today = 0
+
+    @dataclass
+    class Booking:
+        day: int
+
+        def __post_init__(self):
+            if self.day < today:
+                raise ValueError("this day has passed")
+
+    async def check(bookings):
+        nonlocal today
+        await bookings.insert_many({str(day): Booking(day) for day in range(10, 40)})
+        assert len(await bookings.find()) == 30
+        today = 20
+        assert [*await bookings.find(limit=2, offset=1)] == ["21", "22"]
+        assert len(await bookings.unreadable()) == 10
+        today = 30
+        async with aclosing(aiter(bookings.watch(limit=2))) as pages:
+            assert [*await anext(pages)] == ["30", "31"]
+            await bookings.delete("31")
+            assert [*await anext(pages)] == ["30", "32"]
+        today = 39
+        assert [*await bookings.find(limit=2)] == ["39"]
+
+    if where == "node":
+        async with alone(tmp_path, Booking) as device:
+            return await check(device.things)
+    async with nodes[0].running(), nodes[1].running():
+        await nodes[0].records.collection("bookings", Booking, indexes=[] if where == "worker" else ["day"])
+        return await check(await nodes[1].records.collection("bookings", Booking))

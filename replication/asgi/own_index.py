@@ -4,7 +4,7 @@ The node's index still tells which keys exist, each with a stamp that changes wi
 changed keys as `get` does. It uses only calls that release 0.5.0 answers.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from hashlib import sha256
 from pathlib import Path
@@ -15,6 +15,7 @@ from calliope.errors import JournalBusyError
 from replication.records.backend import Backend, Rows, Session
 from replication.records.errors import UnreadableRecordError
 from replication.records.following import columns_of
+from replication.records.form import to_json
 from replication.records.record_keys import RecordKeys
 from replication.records.shape import Shape, reason_of
 from replication.records.sql.index import Index, Row
@@ -74,17 +75,28 @@ class OwnIndex:
 
     async def _catch_up(self, names: Sequence[str], is_needed: Callable[[], Awaitable[bool]]) -> bool:
         """Copy the records of one moment, so that no query shows a part of a transaction."""
-        stamps = await self._stamps(names)
+        busy: dict[str, set[str]] = {name: set() for name in names}
         for _ in range(ROUNDS_MAX):
+            # Busy records would change again while all stamps are compared, so read them just before that moment.
+            early = await self._stamps(names, busy)
+            rows = {name: await self._rows(name, [*ids], early[name]) for name, ids in busy.items() if ids}
+            stamps = await self._stamps(names)
+            for name, each in rows.items():
+                await self._index.write(name, each)
             stale = {name: await self._stale(name, stamps[name]) for name in names}
             for name, ids in stale.items():
                 for batch in _batches(ids):
                     if not await is_needed():
                         return False
                     await self._index.write(name, await self._rows(name, batch, stamps[name]))
-            earlier, stamps = stamps, await self._stamps(names) if any(stale.values()) else stamps
-            if all(earlier[name].get(each) == stamps[name].get(each) for name in names for each in stale[name]):
+            later = await self._stamps(names, stale)
+            moved = [
+                (name, id_) for name in names for id_ in stale[name] if stamps[name].get(id_) != later[name].get(id_)
+            ]
+            if not moved:
                 return True
+            for name, record_id in moved:
+                busy[name].add(record_id)
         raise JournalBusyError(
             f"the worker that runs the node declares {' or '.join(names)} differently, and the records change too fast"
             " for this worker to copy them; try again, or finish the deployment"
@@ -94,10 +106,17 @@ class OwnIndex:
         own = dict(await self._index.stamps(name, "", None))
         return [] if own == stamps else [*{each for each, _ in own.items() ^ stamps.items()}]
 
-    async def _stamps(self, names: Sequence[str]) -> dict[str, _Stamps]:
+    async def _stamps(
+        self, names: Sequence[str], only: Mapping[str, Collection[str]] | None = None
+    ) -> dict[str, _Stamps]:
+        """Return the stamps of one moment: those of all records, or of some ids in each collection."""
         listed = ", ".join(f"'{name}'" for name in names)
         sql = f"SELECT name, id, stamp FROM _key WHERE name IN ({listed}) AND (stamp != x'' OR reason > '')"
         found: dict[str, _Stamps] = {name: {} for name in names}
+        if only is not None:
+            if not (ids := [each for some in only.values() for each in some]):
+                return found
+            sql += f" AND id IN (SELECT value FROM json_each(CAST(x'{to_json(ids).hex()}' AS TEXT)))"
         for name, record_id, stamp in await self._ask(about(names, sql)):
             found[name][record_id] = stamp
         for name, stamps in found.items():  # a record that the other class refuses has no stamp, so use its content

@@ -110,7 +110,7 @@ async def test_a_query_shows_no_part_of_a_transaction(nodes, monkeypatch):
         new = await nodes[1].records.collection("customers", New)
         await old.insert_many(dict.fromkeys("ab", Old("Graz")))
         assert await new.find() == dict.fromkeys("ab", New("Lyon"))
-        moves += "123456"
+        moves += "123456789"
         await old.replace("a", Old("Porto"), was=Old("Lyon"))
         with pytest.raises(JournalBusyError, match="declares customers differently"):
             await new.find()

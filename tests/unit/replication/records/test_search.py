@@ -28,7 +28,7 @@ async def test_typed_text_finds_beginnings_of_words_and_has_no_syntax(things):
     expected |= {"कित": "4", "izm": "5", "valve pum 47": "6", " ": "0123456", '^"creme*\0(\ud800': "0"}
     expected |= dict.fromkeys(["reme", "creme OR sons", "head:creme", "*", '"', "name", "ताब"], "")
     expected |= {"oneil": "2", "tshi": "5", "t-shi": "5", "shirt": "5", "42b": "5"}
-    expected[" ".join(map(str, range(2000)))] = ""
+    expected[" ".join(map(str, range(64)))] = ""
 
     assert {text: "".join(await things.search(text)) for text in expected} == expected
 

@@ -14,6 +14,7 @@ from typing import Self
 
 import anyio
 
+from calliope.runtime.background_tasks import single_error
 from replication.errors import ConnectionLostError, ListenError, PeerRefusedError
 from replication.transports.handshake import Identity, identity
 from replication.transports.protocol import DEFAULT_CLUSTER, Accept
@@ -48,7 +49,8 @@ class MemoryNetwork:
         for connection in list(self._connections):
             connection.lose("the network is closed")
         self._tasks.cancel_scope.cancel()
-        return await self._exits.__aexit__(kind, error, traceback)
+        with single_error():
+            return await self._exits.__aexit__(kind, error, traceback)
 
     def transport(self, replica_id: str, *, address: str, cluster: str = _UNNAMED) -> "MemoryTransport":
         """Return a transport that listens at an address (any text) after its `start`."""

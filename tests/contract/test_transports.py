@@ -32,3 +32,10 @@ class TestWebSocketTransport(TransportContract):
     async def open_transport(self, replica_id: str, cluster: str) -> Transport:
         patience = Patience(closing=0.02)
         return WebSocketTransport(replica_id, cluster=cluster, listen="127.0.0.1:0", secret="ours", patience=patience)
+
+
+@pytest.mark.anyio
+async def test_a_memory_network_lets_the_error_of_its_block_through() -> None:
+    with pytest.raises(LookupError):
+        async with MemoryNetwork():
+            raise LookupError

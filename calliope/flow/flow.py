@@ -8,7 +8,7 @@ from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.flow.inlet import CHUNK, Inlet
 from calliope.flow.operators.buffering import Overflow
 from calliope.flow.operators.retrying import Backoff
-from calliope.flow.operators.stages import Pipe, Streamable
+from calliope.flow.operators.stages import Pipe, StreamResult, only_once
 from calliope.flow.running.closing import opened
 from calliope.flow.sink import Sink
 from calliope.flow.source import Group, Source
@@ -69,7 +69,7 @@ class Flow(Pipe[A_contra, B_co]):
         """
 
         async def consume(inlet: Inlet[A_contra]) -> R:
-            async with opened(self.attach(lambda: inlet)()) as transformed:
+            async with opened(self.attach(only_once(inlet, "the input of a sink"))()) as transformed:
                 return await sink.consume(transformed)
 
         return Sink(consume)
@@ -82,7 +82,7 @@ class Flow(Pipe[A_contra, B_co]):
         """Keep only the elements for which the predicate is true."""
         return self._then(lambda source: source.filter(predicate))
 
-    def flat_map(self, function: Callable[[B_co], Streamable[C]]) -> "Flow[A_contra, C]":
+    def flat_map(self, function: Callable[[B_co], StreamResult[C]]) -> "Flow[A_contra, C]":
         """Replace each element with the elements of a stream; the streams run one after another.
 
         Args:
@@ -90,7 +90,13 @@ class Flow(Pipe[A_contra, B_co]):
         """
         return self._then(lambda source: source.flat_map(function))
 
-    def scan(self, initial: S, function: Callable[[S, B_co], S]) -> "Flow[A_contra, S]":
+    def flat_map_merge(self, function: Callable[[B_co], StreamResult[C]], parallelism: int) -> "Flow[A_contra, C]":
+        """Do what `flat_map` does, but run up to `parallelism` streams at once, and emit elements as they arrive."""
+        return self._then(lambda source: source.flat_map_merge(function, parallelism))
+
+    def scan(
+        self, initial: S, function: Callable[[S, B_co], Awaitable[S]] | Callable[[S, B_co], S]
+    ) -> "Flow[A_contra, S]":
         """Fold the elements and emit every state: the initial state at once, then the state after each element.
 
         Args:
@@ -114,21 +120,43 @@ class Flow(Pipe[A_contra, B_co]):
         """Call a function with each element before passing the element on; an `async def` function is awaited."""
         return self._then(lambda source: source.on_each(function))
 
-    def map_async(self, function: Callable[[B_co], Awaitable[C]], parallelism: int) -> "Flow[A_contra, C]":
+    def map_async(
+        self,
+        function: Callable[[B_co], Awaitable[C]],
+        parallelism: int,
+        *,
+        attempts: int = 1,
+        backoff: Backoff = Backoff(),  # noqa: B008 - immutable
+        errors: type[Exception] | tuple[type[Exception], ...] = Exception,
+        clock: Clock = LOOP_CLOCK,
+    ) -> "Flow[A_contra, C]":
         """Replace each element with the function's awaited result; results keep the order of their elements.
 
         When a call fails, the results before it are emitted first, and the running calls are cancelled. They are also
-        cancelled when the run ends early.
-
-        Args:
-            function: an `async def` function.
-            parallelism: how many elements are in progress at most.
+        cancelled when the run ends early. With `attempts`, a failed call is repeated first.
         """
-        return self._then(lambda source: source.map_async(function, parallelism))
+        return self._then(
+            lambda source: source.map_async(
+                function, parallelism, attempts=attempts, backoff=backoff, errors=errors, clock=clock
+            )
+        )
 
-    def map_async_unordered(self, function: Callable[[B_co], Awaitable[C]], parallelism: int) -> "Flow[A_contra, C]":
+    def map_async_unordered(
+        self,
+        function: Callable[[B_co], Awaitable[C]],
+        parallelism: int,
+        *,
+        attempts: int = 1,
+        backoff: Backoff = Backoff(),  # noqa: B008 - immutable
+        errors: type[Exception] | tuple[type[Exception], ...] = Exception,
+        clock: Clock = LOOP_CLOCK,
+    ) -> "Flow[A_contra, C]":
         """Do what `map_async` does, but emit each result as soon as it is ready."""
-        return self._then(lambda source: source.map_async_unordered(function, parallelism))
+        return self._then(
+            lambda source: source.map_async_unordered(
+                function, parallelism, attempts=attempts, backoff=backoff, errors=errors, clock=clock
+            )
+        )
 
     def take(self, n: int) -> "Flow[A_contra, B_co]":
         """End after `n` elements, and request no more than these from upstream."""
@@ -198,7 +226,7 @@ class Flow(Pipe[A_contra, B_co]):
         return self._then(lambda source: source.broadcast(*flows, buffer=buffer))
 
     def group_by(
-        self, key: Callable[[B_co], K], *, max_groups: int = 1024, buffer: int = CHUNK
+        self, key: Callable[[B_co], Awaitable[K]] | Callable[[B_co], K], *, max_groups: int = 1024, buffer: int = CHUNK
     ) -> "Flow[A_contra, Group[K, B_co]]":
         """Emit one `Group(key, elements)` for each new key. Run the groups concurrently, because they share upstream.
 
@@ -247,7 +275,7 @@ class Flow(Pipe[A_contra, B_co]):
 
     def recover(
         self,
-        function: Callable[[Exception], Streamable[C]],
+        function: Callable[[Exception], StreamResult[C]],
         errors: type[Exception] | tuple[type[Exception], ...] = Exception,
     ) -> "Flow[A_contra, B_co | C]":
         """After an error, continue with another stream. This works once: an error of the other stream ends the run.
@@ -270,7 +298,8 @@ class Flow(Pipe[A_contra, B_co]):
     ) -> "Flow[A_contra, B_co]":
         """Open everything upstream again when it fails, the source before this flow included.
 
-        Elements from before the failure are emitted again.
+        Elements from before the failure are emitted again. The input of a sink (`to`) or of a branch (`broadcast`)
+        cannot be opened again, so there the error is raised. Use `map_async` with `attempts` instead.
 
         Args:
             attempts: how often to open upstream in one run, at most. The error of the last attempt is raised.

@@ -2,20 +2,7 @@
 
 A `Source` is a recipe. Opening it returns an `Inlet`, and every stage wraps the inlet before it in its own inlet. An
 inlet computes elements only when its consumer pulls, so back-pressure is the absence of a pull.
-
-Every inlet keeps these rules, and every consumer may rely on them:
-
-* `pull(limit)` returns 1 to `limit` elements. After the last element it returns nothing, however often it is called.
-  It returns the elements that are ready and waits only when there are none: a live element never waits for a chunk to
-  fill.
-* `limit` is the demand: the number of elements that the consumer would use at once. A consumer that will use all
-  elements passes `EVERYTHING`; the inlet then chooses the size of the chunk (`CHUNK` is a good one).
-* Only one pull runs at a time. After a pull was cancelled or raised an error, call only `aclose`.
-* `aclose()` closes everything upstream. It may be called more than once, but never during a pull.
-* The elements computed before an error are returned before the error is raised.
-* A closed inlet keeps no reference to an error. The traceback of an error refers to stack frames, and these refer to
-  the consumers of the inlet, including the iterator of an `async for`. That iterator would then survive a `break`,
-  and upstream would stay open.
+`demand.py` says what the built-in stages add to a pull.
 """
 
 import sys
@@ -30,13 +17,27 @@ EVERYTHING = sys.maxsize
 CHUNK = 512
 """The number of elements that an inlet returns at once when more are ready.
 
-Measured for map, filter and fold over a million ints, compared with the built-ins: chunks of 64 reach 87% of their
-speed, 256 90%, 512 95% and 4096 95%. Longer chunks gain nothing, and the event loop has to wait longer for its turn.
+Shorter chunks are slower. Longer ones gain nothing, and the event loop has to wait longer for its turn.
 """
 
 
 class Inlet(Protocol[T_co]):
-    """The live end of an opened stream; the docstring of this module states its rules."""
+    """The live end of an opened stream.
+
+    Every inlet keeps these rules, and every consumer may rely on them:
+
+    * `pull(limit)` returns 1 to `limit` elements. After the last element it returns nothing, however often it is
+      called. It returns the elements that are ready and waits only when there are none: a live element never waits for
+      a chunk to fill.
+    * `limit` is the number of elements that the consumer would use at once. A consumer that will use all elements
+      passes `EVERYTHING`; the inlet then chooses the size of the chunk (`CHUNK` is a good one).
+    * Only one pull runs at a time. After a pull was cancelled or raised an error, call only `aclose`.
+    * `aclose()` closes everything upstream. It may be called more than once, but never during a pull.
+    * The elements computed before an error are returned before the error is raised.
+    * A closed inlet keeps no reference to an error. The traceback of an error refers to stack frames, and these refer
+      to the consumers of the inlet, including the iterator of an `async for`. That iterator would then survive a
+      `break`, and upstream would stay open.
+    """
 
     async def pull(self, limit: int, /) -> Sequence[T_co]:
         """Return 1 to `limit` elements, or an empty sequence at the end of the stream."""

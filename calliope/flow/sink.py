@@ -3,11 +3,14 @@
 from collections.abc import Awaitable, Callable, Sequence
 from functools import reduce
 from inspect import isawaitable
+from types import CoroutineType
 from typing import Any, Generic, TypeVar
 
 from calliope.flow.arguments import check_callable
+from calliope.flow.demand import ALL, pull
 from calliope.flow.errors import EmptyStreamError, RunDisposedError
 from calliope.flow.inlet import EVERYTHING, Inlet
+from calliope.flow.operators.awaiting import is_asynchronous, refuse_coroutine
 from calliope.flow.operators.queues import Queue
 
 T = TypeVar("T")
@@ -32,22 +35,32 @@ class Sink(Generic[T_contra, R_co]):
         self.consume = consume
 
     @staticmethod
-    def fold(initial: S, function: "Callable[[S, T], S]") -> "Sink[T, S]":
+    def fold(initial: S, function: "Callable[[S, T], Awaitable[S]] | Callable[[S, T], S]") -> "Sink[T, S]":
         """Combine all elements into one state, and return it.
 
         Args:
             initial: the first state, and the result for an empty stream.
-            function: gets a state and an element, and returns the next state.
+            function: gets a state and an element, and returns the next state. An `async def` function is awaited.
         """
         check_callable("function", function)
+        step: Callable[[S, T], Any] = function
 
         async def consume(inlet: Inlet[T]) -> S:
             state = initial
             while chunk := await inlet.pull(EVERYTHING):
-                state = reduce(function, chunk, state)
+                state = reduce(step, chunk, state)
+                if isinstance(state, CoroutineType):
+                    refuse_coroutine(function, state)
             return state
 
-        return Sink(consume)
+        async def consume_awaiting(inlet: Inlet[T]) -> S:
+            state = initial
+            while chunk := await inlet.pull(EVERYTHING):
+                for element in chunk:
+                    state = await step(state, element)
+            return state
+
+        return Sink(consume_awaiting if is_asynchronous(function) else consume)
 
     @staticmethod
     def for_each(function: "Callable[[T], Any]") -> "Sink[T, None]":
@@ -118,7 +131,7 @@ class Sink(Generic[T_contra, R_co]):
 
         async def consume(inlet: Inlet[T]) -> None:
             try:
-                while chunk := await inlet.pull(await queue.wait_for_room()):
+                while chunk := await pull(inlet, await queue.wait_for_room(), ALL):
                     for element in chunk:
                         await queue.put(element)
             except Exception as error:

@@ -11,7 +11,6 @@ from calliope.flow.inlet import CHUNK, Inlet, Stage
 from calliope.flow.operators import (
     broadcasting,
     buffering,
-    effects,
     grouping,
     merging,
     parallel,
@@ -25,7 +24,7 @@ from calliope.flow.operators.buffering import Overflow
 from calliope.flow.operators.origins import AsyncIterableInlet, FailedInlet, ForeignInlet, IterableInlet, UnfoldInlet
 from calliope.flow.operators.queues import Queue, QueueInlet
 from calliope.flow.operators.retrying import Backoff
-from calliope.flow.operators.stages import Pipe, Recipe, Streamable
+from calliope.flow.operators.stages import Pipe, Recipe, StreamResult, only_once
 from calliope.flow.pipeline import Pipeline, Run
 from calliope.flow.running.iteration import SourceIterator
 from calliope.flow.sink import Sink
@@ -52,6 +51,7 @@ class Source(Recipe[T_co]):
 
     Stages call functions with one element at a time, in order, and only for elements that the consumer requests. If a
     function raises an error, the elements before it are emitted first; then the run raises the error unchanged.
+    Each stage but `map` awaits an `async def` function. Do not wrap it in a `lambda`, except for `map_async`.
 
     Concurrent stages (`buffer`, `merge`, `map_async`, `batch_within` and others) use background tasks. These tasks
     belong to the run and end with it.
@@ -130,6 +130,19 @@ class Source(Recipe[T_co]):
         return Source(lambda: ForeignInlet(open))
 
     @staticmethod
+    def defer(function: Callable[[], StreamResult[T]]) -> "Source[T]":
+        """Call a function at the start of each run and each retry, and emit the elements of the stream that it returns.
+
+        `Source.defer(lambda: range(2))` emits `0, 1`.
+
+        Args:
+            function: returns a source, an iterable or an async iterable; it may be asynchronous. For example, it can
+                load a saved position, and return the events after it.
+        """
+        check_callable("function", function)
+        return Source(lambda: sequences.DeferInlet(function))
+
+    @staticmethod
     def unfold(
         state: S, function: Callable[[S], tuple[T, S] | None] | Callable[[S], Awaitable[tuple[T, S] | None]]
     ) -> "Source[T]":
@@ -163,6 +176,10 @@ class Source(Recipe[T_co]):
     def queue(capacity: int = CHUNK) -> "QueueSource[Any]":
         """Emit the elements that other code adds with `await queue.put(element)`, until it calls `queue.close()`.
 
+        An element leaves the queue when a run pulls it. If the run fails, the elements in its stages are lost: up to a
+        chunk of 512, and all in batches and buffers. `retry` goes on with the rest of the queue. To keep the
+        elements, repeat the failing call with `map_async(..., attempts=3)`.
+
         Args:
             capacity: how many elements can wait. While the queue is full, `put` waits.
         """
@@ -184,7 +201,7 @@ class Source(Recipe[T_co]):
         """
         return self._then(transforms.filtering(predicate))
 
-    def flat_map(self, function: Callable[[T_co], Streamable[U]]) -> "Source[U]":
+    def flat_map(self, function: Callable[[T_co], StreamResult[U]]) -> "Source[U]":
         """Replace each element with the elements of a stream.
 
         `Source.of(2, 3).flat_map(range)` emits `0, 1, 0, 1, 2`.
@@ -196,7 +213,19 @@ class Source(Recipe[T_co]):
         """
         return self._then(sequences.flat_mapping(function))
 
-    def scan(self, initial: S, function: Callable[[S, T_co], S]) -> "Source[S]":
+    def flat_map_merge(self, function: Callable[[T_co], StreamResult[U]], parallelism: int) -> "Source[U]":
+        """Do what `flat_map` does, but run several streams at once, and emit their elements as they arrive.
+
+        The elements of one stream keep their order. Each stream runs ahead of the consumer by at most one chunk. The
+        first error, of a stream or of upstream, ends the run and closes all streams.
+
+        Args:
+            function: returns the stream for an element: a source, an iterable or an async iterable.
+            parallelism: how many streams are open at once. A further one waits until one of them has ended.
+        """
+        return self._then(merging.flat_merging(function, parallelism))
+
+    def scan(self, initial: S, function: Callable[[S, T_co], Awaitable[S]] | Callable[[S, T_co], S]) -> "Source[S]":
         """Fold the elements and emit every state: the initial state at once, then the state after each element.
 
         `Source.of(1, 2, 3).scan(0, lambda total, n: total + n)` emits `0, 1, 3, 6`.
@@ -224,9 +253,18 @@ class Source(Recipe[T_co]):
 
         An `async def` function is awaited, one element at a time. If the run is cancelled, so is the call.
         """
-        return self._then(effects.on_each(function))
+        return self._then(transforms.observing(function))
 
-    def map_async(self, function: Callable[[T_co], Awaitable[U]], parallelism: int) -> "Source[U]":
+    def map_async(
+        self,
+        function: Callable[[T_co], Awaitable[U]],
+        parallelism: int,
+        *,
+        attempts: int = 1,
+        backoff: Backoff = Backoff(),  # noqa: B008 - immutable
+        errors: type[Exception] | tuple[type[Exception], ...] = Exception,
+        clock: Clock = LOOP_CLOCK,
+    ) -> "Source[U]":
         """Replace each element with the function's awaited result; results keep the order of their elements.
 
         `Source.of(1, 2, 3).map_async(double, parallelism=2)` emits `2, 4, 6`.
@@ -237,15 +275,30 @@ class Source(Recipe[T_co]):
         Args:
             function: an `async def` function.
             parallelism: how many elements are in progress at most: pulled, with a result that is not emitted yet.
+            attempts: how often to call the function for one element, at most. The last error is raised.
+            backoff: how long to pause before each further attempt. The other calls go on meanwhile.
+            errors: the exception classes that lead to another attempt.
+            clock: measures the pauses.
         """
-        return self._then(parallel.mapping_async(function, parallelism, ordered=True))
+        policy = retrying.RetryPolicy(attempts, backoff, errors, clock, random)
+        return self._then(parallel.mapping_async(function, parallelism, policy, ordered=True))
 
-    def map_async_unordered(self, function: Callable[[T_co], Awaitable[U]], parallelism: int) -> "Source[U]":
+    def map_async_unordered(
+        self,
+        function: Callable[[T_co], Awaitable[U]],
+        parallelism: int,
+        *,
+        attempts: int = 1,
+        backoff: Backoff = Backoff(),  # noqa: B008 - immutable
+        errors: type[Exception] | tuple[type[Exception], ...] = Exception,
+        clock: Clock = LOOP_CLOCK,
+    ) -> "Source[U]":
         """Do what `map_async` does, but emit each result as soon as it is ready.
 
         One slow call then does not delay the results of the others.
         """
-        return self._then(parallel.mapping_async(function, parallelism, ordered=False))
+        policy = retrying.RetryPolicy(attempts, backoff, errors, clock, random)
+        return self._then(parallel.mapping_async(function, parallelism, policy, ordered=False))
 
     # How many elements.
 
@@ -345,15 +398,20 @@ class Source(Recipe[T_co]):
         return self._then(broadcasting.broadcasting(flows, buffer))
 
     def group_by(
-        self, key: Callable[[T_co], K], *, max_groups: int = 1024, buffer: int = CHUNK
+        self, key: Callable[[T_co], Awaitable[K]] | Callable[[T_co], K], *, max_groups: int = 1024, buffer: int = CHUNK
     ) -> "Source[Group[K, T_co]]":
         """Emit one `Group(key, elements)` for each new key; `elements` is a source that supports only one run.
 
         The groups receive their elements concurrently, so run them concurrently:
 
             source.group_by(key).map_async_unordered(handle_group, parallelism=1024)
+            source.group_by(key).flat_map_merge(lambda group: group.elements.batch(10), parallelism=1024)
 
-        When a group's consumer stops early, the rest of its elements are dropped.
+        A group that is not run makes all groups wait for ever once its buffer is full. That can happen if you read the
+        groups one after another (`flat_map`, nested loops), if `parallelism` is below the number of keys, or if you
+        skip a group. So filter the elements, not the groups.
+
+        When a group's consumer stops early, the rest of its elements are dropped. When it fails, the run fails at once.
 
         Args:
             key: returns the key of an element.
@@ -415,7 +473,7 @@ class Source(Recipe[T_co]):
 
     def recover(
         self,
-        function: Callable[[Exception], Streamable[U]],
+        function: Callable[[Exception], StreamResult[U]],
         errors: type[Exception] | tuple[type[Exception], ...] = Exception,
     ) -> "Source[T_co | U]":
         """After an error, continue with another stream.
@@ -444,6 +502,13 @@ class Source(Recipe[T_co]):
 
             pages = Source.unfold(first_page, fetch).retry(5, errors=ConnectionError)
 
+        To continue from a saved position, begin with `Source.defer`. To repeat one call, give `map_async` its
+        `attempts`.
+
+        An iterator, a generator, a group, and the input of a sink or a branch cannot start again. With these, `retry`
+        raises the original error, with a note. There are two exceptions: an iterator that has raised the error itself
+        goes on if it has more elements, and so does a `Source.queue`, which loses the elements that were under way.
+
         Args:
             attempts: how often to open upstream in one run, at most. The error of the last attempt is raised.
             backoff: how long to pause before each further attempt.
@@ -451,7 +516,7 @@ class Source(Recipe[T_co]):
             clock: measures the pauses.
             random: returns numbers from 0 to 1, for the jitter.
         """
-        return self._then(retrying.retrying(attempts, backoff, errors, clock, random))
+        return self._then(retrying.retrying(retrying.RetryPolicy(attempts, backoff, errors, clock, random)))
 
     # Composing and running.
 
@@ -480,7 +545,7 @@ class Source(Recipe[T_co]):
         """
         return self.to(sink).running()
 
-    async def run_fold(self, initial: S, function: Callable[[S, T_co], S]) -> S:
+    async def run_fold(self, initial: S, function: Callable[[S, T_co], Awaitable[S]] | Callable[[S, T_co], S]) -> S:
         """Return the state after the last element, or `initial` if the stream is empty.
 
         `await Source.of(1, 2, 3).run_fold(0, lambda total, n: total + n)` returns `6`.
@@ -544,4 +609,4 @@ class Group(NamedTuple, Generic[K, T]):
     @staticmethod
     def of(inlet: "grouping.GroupInlet[K, T]") -> "Group[K, T]":
         """Wrap a group's inlet in a source."""
-        return Group(inlet.key, Source(inlet.open))
+        return Group(inlet.key, Source(only_once(inlet, f"the group {inlet.key!r}")))

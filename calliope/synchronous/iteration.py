@@ -6,6 +6,7 @@ from typing import Generic, TypeVar
 import anyio
 
 from calliope.flow import Source
+from calliope.flow.demand import Demand, pull
 from calliope.flow.inlet import Inlet
 
 T = TypeVar("T")
@@ -51,7 +52,7 @@ class SourceRun(Generic[T]):
         scope, ended = self._last_pull = anyio.CancelScope(), anyio.Event()
         try:
             with scope:
-                return await self._inlet.pull(CHUNK)
+                return await pull(self._inlet, CHUNK, Demand(CHUNK, is_open_ended=True))
         finally:
             ended.set()
         return ()

@@ -2,14 +2,17 @@
 
 from collections import deque
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
 from calliope.flow.arguments import check_count
+from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import Inlet, Open, Stage
 from calliope.flow.operators.merging import MergeInlet
-from calliope.flow.operators.stages import Pipe, taken
+from calliope.flow.operators.stages import Pipe, only_once, taken
 from calliope.flow.running.closing import close
 from calliope.flow.running.pump import Pump, Signal, offered
+from calliope.flow.used_iterators import UsedIterators
 
 T = TypeVar("T")
 
@@ -24,6 +27,7 @@ class Distributor(Generic[T]):
     def __init__(self, upstream: Inlet[T], count: int, buffer: int) -> None:
         self._buffer = buffer
         self._stopped = False
+        self.iterators: UsedIterators | None = None
         self._pump = Pump(upstream, self._changed)
         self.branches = [BranchInlet(self) for _ in range(count)]
 
@@ -38,7 +42,9 @@ class Distributor(Generic[T]):
         room = min(self._buffer - len(branch.held) for branch in self.branches)
         wanted = max(branch.wanted for branch in self.branches)
         if room and wanted and not self._stopped:
-            self._pump.request(min(room, wanted))
+            demand = max((branch.demand for branch in self.branches if not branch.closed), key=attrgetter("total"))
+            # The first flow that meets an error ends the others, whatever they still hold.
+            self._pump.request(min(room, wanted), demand._replace(iterators=self.iterators, keeps_elements=False))
 
     def _changed(self) -> None:
         chunk = self._pump.take(self._pump.waiting)
@@ -62,7 +68,7 @@ class Distributor(Generic[T]):
             self.request()
 
 
-class BranchInlet(Generic[T]):
+class BranchInlet(Supplier[T]):
     """One of the branches of a broadcast."""
 
     def __init__(self, distributor: Distributor[T]) -> None:
@@ -70,6 +76,7 @@ class BranchInlet(Generic[T]):
         self._signal = Signal()
         self.held: deque[T] = deque()
         self.wanted = 0
+        self.demand = Demand(0)
         self.closed = False
 
     def add(self, chunk: Sequence[T]) -> None:
@@ -77,11 +84,12 @@ class BranchInlet(Generic[T]):
         if not self.closed:
             self.held.extend(chunk)
             self.wanted = max(0, self.wanted - len(chunk))
+            self.demand = self.demand.plus(-len(chunk))
             self._signal.set()
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the elements that have arrived for this branch."""
-        self.wanted = limit
+        self.wanted, self.demand = limit, demand.plus(-len(self.held))
         return await offered(self._signal, self._offer, limit)
 
     def _offer(self, limit: int) -> Sequence[T] | None:
@@ -104,26 +112,37 @@ class BranchInlet(Generic[T]):
             await self._distributor.aclose_if_unused()
 
 
-class BroadcastInlet(Generic[T]):
+class BroadcastInlet(Supplier[T]):
     """Merges the elements that come out of all flows."""
 
     def __init__(self, upstream: Inlet[Any], pipes: Sequence[Pipe[Any, T]], buffer: int) -> None:
         self._distributor = Distributor(upstream, len(pipes), buffer)
         branches = zip(pipes, self._distributor.branches, strict=True)
-        self._merge: MergeInlet[T] = MergeInlet([_opened(pipe, branch) for pipe, branch in branches])
+        self._merge: MergeInlet[T] = MergeInlet([_FlowInlet(pipe, branch) for pipe, branch in branches])
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the elements that have come out of the flows."""
-        return await self._merge.pull(limit)
+        self._distributor.iterators = demand.iterators
+        return await self._merge.supply(limit, demand)
 
     async def aclose(self) -> None:
         """Close all branches and upstream."""
         self._distributor.stop()
-        await close(self._merge, self._distributor)  # both: a flow may never have opened its branch
+        await close(self._merge, self._distributor)
 
 
-def _opened(pipe: Pipe[Any, T], branch: BranchInlet[Any]) -> Inlet[T]:
-    return pipe.attach(lambda: branch)()
+class _FlowInlet(Supplier[T]):
+    """A flow on its branch. A flow can end without opening its branch, which must then not hold up the others."""
+
+    def __init__(self, pipe: Pipe[Any, T], branch: BranchInlet[Any]) -> None:
+        self._branch = branch
+        self._inlet = pipe.attach(only_once(branch, "the input of a branch"))()
+
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
+        return await pull(self._inlet, limit, demand)
+
+    async def aclose(self) -> None:
+        await close(self._inlet, self._branch)
 
 
 def broadcasting(pipes: tuple[Any, ...], buffer: int) -> Stage:

@@ -2,9 +2,10 @@
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, Literal, TypeVar, get_args
+from typing import Any, Literal, TypeVar, get_args
 
 from calliope.flow.arguments import check_count
+from calliope.flow.demand import ALL, Demand, Supplier
 from calliope.flow.errors import BufferOverflowError
 from calliope.flow.inlet import Inlet, Stage
 from calliope.flow.operators.stages import attaching, taken
@@ -21,7 +22,7 @@ elements, and `fail` ends the stream with `BufferOverflowError` after the buffer
 """
 
 
-class BufferInlet(Generic[T]):
+class BufferInlet(Supplier[T]):
     """Pulls upstream independently of its consumer, from the first pull on, and holds at most `n` elements."""
 
     def __init__(self, upstream: Inlet[T], n: int, overflow: Overflow) -> None:
@@ -30,11 +31,13 @@ class BufferInlet(Generic[T]):
         self._add = _ADD[overflow]
         self._waits_for_room = overflow == "backpressure"
         self._error: Exception | None = None
+        self._demand = ALL
         self._signal = Signal()
         self._pump = Pump(upstream, self._changed)
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return buffered elements; if there are none, wait for the next ones."""
+        self._demand = demand
         return await offered(self._signal, self._offer, limit)
 
     def _offer(self, limit: int) -> Sequence[T] | None:
@@ -42,6 +45,7 @@ class BufferInlet(Generic[T]):
         chunk = taken(held, limit)
         if not chunk:
             self._check()
+        self._demand = self._demand.plus(-len(chunk))
         self._request()
         return chunk if chunk or self._pump.finished else None
 
@@ -53,7 +57,7 @@ class BufferInlet(Generic[T]):
     def _request(self) -> None:
         room = self._n - len(self._held) if self._waits_for_room else self._n
         if room and self._error is None:
-            self._pump.request(room)
+            self._pump.request(room, self._demand.plus(-len(self._held)))
 
     def _changed(self) -> None:
         try:

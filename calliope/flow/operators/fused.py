@@ -15,9 +15,11 @@ Two details matter:
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
+from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import Inlet, Open, Stage
 from calliope.flow.operators.origins import IterableInlet
 
@@ -33,12 +35,14 @@ class Stop:
     stopped = False
 
 
-class FusedInlet(Generic[T]):
+class FusedInlet(Supplier[T]):
     """Reads the chunks of one inlet through a stack of transforms."""
 
     def __init__(self, upstream: Inlet[Any]) -> None:
         self._upstream = upstream
-        self._read: Callable[[int], Any] = upstream.read if isinstance(upstream, IterableInlet) else upstream.pull
+        self._read: Callable[[int, Demand], Any] = (
+            upstream.read if isinstance(upstream, IterableInlet) else partial(pull, upstream)
+        )
         self._transforms: list[Transform] = []
         self._stop = Stop()
         self._whole = False
@@ -49,10 +53,10 @@ class FusedInlet(Generic[T]):
         """Add a transform to the stack."""
         self._transforms.append(begin(self._stop))
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the results of the next elements."""
         while not self._ended:
-            chunk = await self._read(limit)
+            chunk = await self._read(limit, demand)
             if not chunk:
                 self._ended = True
             elif elements := self._draw(chunk):

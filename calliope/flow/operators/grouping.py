@@ -6,36 +6,31 @@ from contextlib import contextmanager
 from typing import Any, Generic, TypeVar
 
 from calliope.flow.arguments import check_callable, check_count
+from calliope.flow.demand import ALL, Demand, Supplier
 from calliope.flow.errors import StreamClosedError, TooManyGroupsError
 from calliope.flow.inlet import CHUNK, Inlet, Stage
-from calliope.flow.operators.stages import attaching, taken
+from calliope.flow.operators.stages import attaching, chained, taken
+from calliope.flow.operators.transforms import pairing
 from calliope.flow.running.pump import Pump, Signal, offered
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
 
 
-class GroupInlet(Generic[K, T]):
+class GroupInlet(Supplier[T], Generic[K, T]):
     """The elements of one key; supports only one run."""
 
     def __init__(self, grouping: "GroupingInlet[K, T]", key: K) -> None:
         self._grouping = grouping
-        self._is_open = False
         self.key = key
         self.signal = Signal()
         self.held: deque[T] = deque()
         self.closed = False
 
-    def open(self) -> "GroupInlet[K, T]":
-        """Return this inlet; a second call raises `StreamClosedError`."""
-        if self._is_open:
-            raise StreamClosedError(f"the group {self.key!r} has already been run; a group supports only one run")
-        self._is_open = True
-        return self
-
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the elements that have arrived for this key."""
-        with self._grouping.wanting(limit):
+        self._grouping.announce_run()
+        with self._grouping.wanting(demand.total):
             chunk = await offered(self.signal, self._offer, limit)
         self._grouping.advance()
         return chunk
@@ -57,7 +52,7 @@ class GroupInlet(Generic[K, T]):
         self._grouping.advance()
 
 
-class GroupingInlet(Generic[K, T]):
+class GroupingInlet(Supplier[GroupInlet[K, T]], Generic[K, T]):
     """Emits one group for each new key. A pull of this inlet or of any group pulls upstream.
 
     A group holds at most `buffer` elements that its consumer has not taken. While the next element belongs to a full
@@ -65,15 +60,15 @@ class GroupingInlet(Generic[K, T]):
     the number of groups.
     """
 
-    def __init__(self, upstream: Inlet[T], key: Callable[[T], K], max_groups: int, buffer: int) -> None:
-        self._key = key
+    def __init__(self, upstream: Inlet[tuple[K, T]], max_groups: int, buffer: int) -> None:
+        self._demand = ALL
+        self._on_group_run: Callable[[], None] | None = None
         self._max_groups = max_groups
         self._buffer = buffer
         self._groups: dict[K, GroupInlet[K, T]] = {}
         self._new: deque[GroupInlet[K, T]] = deque()
-        self._arrived: deque[T] = deque()
-        self._next: GroupInlet[K, T] | None = None  # the group of the first arrived element
-        self._wants: Counter[int] = Counter()  # limit of a pull: number of waiting pulls
+        self._arrived: deque[tuple[K, T]] = deque()  # keys with their elements
+        self._wants: Counter[int] = Counter()  # demand of a pull: number of waiting pulls
         self._error: BaseException | None = None
         self._end_is_known = False
         self._signal = Signal()
@@ -89,6 +84,11 @@ class GroupingInlet(Generic[K, T]):
         self._pump.check()
         return self._pump.finished
 
+    def announce_run(self) -> None:
+        """Tell the stage that reads a group that it must read the others too."""
+        if self._on_group_run is not None:
+            self._on_group_run()
+
     @contextmanager
     def wanting(self, limit: int) -> Iterator[None]:
         """Count a pull with this limit as waiting while the block runs."""
@@ -100,8 +100,11 @@ class GroupingInlet(Generic[K, T]):
             if not self._wants[limit]:
                 del self._wants[limit]
 
-    async def pull(self, limit: int) -> Sequence[GroupInlet[K, T]]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[GroupInlet[K, T]]:
         """Return the groups of the new keys."""
+        # The first group that meets an error ends the others, whatever they still hold.
+        self._demand = demand._replace(on_group_run=None, keeps_elements=False)
+        self._on_group_run = demand.on_group_run
         with self.wanting(limit):
             groups = await offered(self._signal, self._offer, limit)
         self.advance()
@@ -119,7 +122,8 @@ class GroupingInlet(Generic[K, T]):
         self._distribute()
         self._announce_end()
         if self._wants and not self._arrived and self._error is None:
-            self._pump.request(min(max(self._wants), CHUNK))
+            wanted = max(self._wants)
+            self._pump.request(min(wanted, CHUNK), self._demand.of(max(wanted, self._demand.total)))
 
     def _changed(self) -> None:
         self._arrived.extend(self._pump.take(self._pump.waiting))
@@ -137,19 +141,18 @@ class GroupingInlet(Generic[K, T]):
     def _distribute(self) -> None:
         while self._arrived and self._error is None:
             try:
-                group = self._next = self._next or self._group(self._arrived[0])
+                group = self._group(self._arrived[0][0])
             except Exception as error:
                 self._error = error
                 return
             if len(group.held) == self._buffer:
                 return
-            element, self._next = self._arrived.popleft(), None
+            _, element = self._arrived.popleft()
             if not group.closed:
                 group.held.append(element)
                 group.signal.set()
 
-    def _group(self, element: T) -> GroupInlet[K, T]:
-        key = self._key(element)
+    def _group(self, key: K) -> GroupInlet[K, T]:
         group = self._groups.get(key)
         if group is None:
             if len(self._groups) == self._max_groups:
@@ -164,17 +167,17 @@ class GroupingInlet(Generic[K, T]):
 
         After these elements, a group ends if all of its elements have arrived; otherwise it raises an error.
         """
+        self._error = self._error or self._pump.error
         if self._error is None and (self._arrived or not self._pump.finished):
             self._error = StreamClosedError("the stream that this group belongs to has been closed")
-        self._error = self._error or self._pump.error
         self._arrived.clear()
         self._announce_end()
         await self._pump.aclose()
 
 
-def grouping(key: Callable[[Any], Hashable], max_groups: int, buffer: int) -> Stage:
+def grouping(key: Callable[[Any], Any], max_groups: int, buffer: int) -> Stage:
     """Make the stage of `Source.group_by`, whose elements are group inlets."""
     check_callable("key", key)
     check_count("max_groups", max_groups)
     check_count("buffer", buffer)
-    return attaching(lambda upstream: GroupingInlet(upstream, key, max_groups, buffer))
+    return chained(pairing(key), attaching(lambda upstream: GroupingInlet(upstream, max_groups, buffer)))

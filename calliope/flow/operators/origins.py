@@ -14,15 +14,23 @@ from inspect import isawaitable
 from itertools import chain, islice
 from typing import Any, Generic, Never, TypeVar
 
+from calliope.flow.demand import Demand, Supplier
 from calliope.flow.inlet import CHUNK, Inlet
 from calliope.flow.operators.pace import give_way
 from calliope.flow.running.close_on_break import foreign
+from calliope.flow.used_iterators import RetriedIterator
 
 T = TypeVar("T")
 S = TypeVar("S")
 
 
-class IterableInlet(Generic[T]):
+def _retried(elements: object, demand: Demand) -> RetriedIterator | None:
+    if demand.iterators is None or not isinstance(elements, Iterator | AsyncIterator):
+        return None
+    return RetriedIterator(elements, demand.iterators, keeps_elements=demand.keeps_elements)
+
+
+class IterableInlet(Supplier[T]):
     """Emits the elements of an iterable; closing the inlet also closes a generator.
 
     Synchronous stages right after it read it lazily (`read`), so they take no element from the iterable that they do
@@ -33,29 +41,32 @@ class IterableInlet(Generic[T]):
         self._iterable = iterable
         self._iterator: Iterator[T] | None = None
         self._elements: Iterator[T] = iter(())
+        self._retried: RetriedIterator | None = None
         self._error: BaseException | None = None
         self._ended = False
 
-    async def read(self, limit: int) -> Iterable[T]:
+    async def read(self, limit: int, demand: Demand) -> Iterable[T]:
         """Return an iterator over at most `limit` elements, computed as they are read; `()` at the end."""
         if self._ended:
             return ()
-        await give_way()
         if self._iterator is None:
+            self._retried = _retried(self._iterable, demand)
             self._iterator = iter(self._iterable)
-            self._elements = chain(self._iterator, iter(self._end, None))
+            elements = self._iterator if self._retried is None else self._retried.watched(self._iterator)
+            self._elements = chain(elements, iter(self._end, None))
+        await give_way()
         return islice(self._elements, min(limit, CHUNK))
 
     def _end(self) -> None:
         self._ended = True
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements, at most `limit`; elements before an error come before the error."""
         if self._error is not None:
             raise self._error
         chunk: list[T] = []
         try:
-            chunk.extend(await self.read(limit))
+            chunk.extend(await self.read(limit, demand))
         except Exception as error:
             if not chunk:
                 raise
@@ -65,31 +76,36 @@ class IterableInlet(Generic[T]):
     async def aclose(self) -> None:
         """Close the iterator if it is a generator: its `finally` blocks run now."""
         self._ended, self._error = True, None
+        retried, self._retried = self._retried, None
+        if retried is not None:
+            retried.close()
         iterator = self._iterable if self._iterator is None else self._iterator
         if isinstance(iterator, Generator):
             iterator.close()
 
 
-class AsyncIterableInlet(Generic[T]):
+class AsyncIterableInlet(Supplier[T]):
     """Emits the elements of an async iterable one by one, because the next one may have to be waited for."""
 
     def __init__(self, iterable: AsyncIterable[T]) -> None:
         self._iterable = iterable
         self._iterator: AsyncIterator[T] | None = None
+        self._retried: RetriedIterator | None = None
         self._count = 0
         self._ended = False
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return one element."""
         if self._ended:
             return ()
         if self._iterator is None:
+            self._retried = _retried(self._iterable, demand)
             self._iterator = aiter(self._iterable)
         self._count += 1
         if not self._count % 16:
             await give_way()
         try:
-            return (await anext(self._iterator),)
+            return (await (anext(self._iterator) if self._retried is None else self._retried.next(self._iterator)),)
         except StopAsyncIteration:
             self._ended = True
             return ()
@@ -97,6 +113,9 @@ class AsyncIterableInlet(Generic[T]):
     async def aclose(self) -> None:
         """Close the iterator if it is a generator or was made for this run: its `finally` blocks run now."""
         self._ended = True
+        retried, self._retried = self._retried, None
+        if retried is not None:
+            retried.close()
         iterator = self._iterable if self._iterator is None else self._iterator
         if isinstance(iterator, AsyncGenerator) or (iterator is not self._iterable and hasattr(iterator, "aclose")):
             await foreign(iterator.aclose)

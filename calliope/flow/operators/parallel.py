@@ -8,7 +8,9 @@ from typing import Any, Generic, TypeVar
 import anyio
 
 from calliope.flow.arguments import check_callable, check_count
-from calliope.flow.inlet import Inlet, Stage
+from calliope.flow.demand import ALL, Demand, Supplier
+from calliope.flow.inlet import EVERYTHING, Inlet, Stage
+from calliope.flow.operators.retrying import RetryPolicy
 from calliope.flow.operators.stages import attaching
 from calliope.flow.running import host
 from calliope.flow.running.closing import close
@@ -57,10 +59,11 @@ class _Call(Generic[U]):
         self._error = None
 
 
-class ParallelInlet(Generic[T, U]):
+class ParallelInlet(Supplier[U], Generic[T, U]):
     """Calls a function with every element, with at most `parallelism` calls at a time.
 
-    `parallelism` limits everything: an element counts from its pull until its result is returned.
+    `parallelism` limits everything: an element counts from its pull until its result is returned. The demand limits
+    the calls too, unless they read the groups of a `group_by`: one unread group would make all the others wait.
     """
 
     def __init__(
@@ -71,19 +74,32 @@ class ParallelInlet(Generic[T, U]):
         self._ordered = ordered
         self._calls: set[_Call[U]] = set()
         self._line: deque[_Call[U]] = deque()  # calls in the order of their results: by element, or by completion
-        self._failed = False
+        self._failed: _Call[U] | None = None
+        self._demand = ALL
+        self._upstream_demand: Demand | None = None  # None before the first pull, and when closed
+        self._wanted = 0  # results that are worth computing, and not emitted yet
+        self._emitted = 0
+        self._reads_groups = False
         self._signal = Signal()
-        self._pump = Pump(upstream, self._signal.set)
+        self._pump = Pump(upstream, self._changed)
 
-    async def pull(self, limit: int) -> Sequence[U]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[U]:
         """Return the results that are next in order and ready."""
+        if demand is not self._demand or self._upstream_demand is None:
+            self._demand, self._upstream_demand = demand, demand._replace(on_group_run=self._start_all_groups)
+        # Behind a filter, an open-ended demand may stay small for long. Running ahead at most doubles the work.
+        self._wanted = max(demand.total, self._emitted) if demand.is_open_ended else demand.total
         return await offered(self._signal, self._offer, limit)
 
     def _offer(self, limit: int) -> Sequence[U] | None:
         results = self._results(limit)
-        self._start(limit - len(results))
+        self._emitted += len(results)
+        self._wanted -= len(results)
+        self._start()
         if results:
             return results
+        if self._reads_groups and self._failed is not None:
+            self._failed.result()  # raises now: the calls before it may wait for a group that no call reads
         if not self._calls:
             self._pump.check()
         return () if self._pump.finished and not self._calls else None
@@ -100,37 +116,59 @@ class ParallelInlet(Generic[T, U]):
             self._calls.discard(self._line.popleft())
         return results
 
-    def _start(self, limit: int) -> None:
-        room = min(self._parallelism, limit) - len(self._calls)
-        if room <= 0 or self._failed:
+    def _start(self) -> None:
+        wants_all = self._reads_groups or self._demand.wants_all
+        most = self._parallelism if wants_all else min(self._parallelism, self._wanted)
+        if len(self._calls) >= most or self._failed is not None or self._upstream_demand is None:
             return
-        for element in self._pump.take(room):
+        for element in self._pump.take(most - len(self._calls)):
             call = _Call(partial(self._function, element), self._done)
             self._calls.add(call)
             if self._ordered:
                 self._line.append(call)
-        room = min(self._parallelism, limit) - len(self._calls)
-        if room > 0:
-            self._pump.request(room)
+        if room := most - len(self._calls):
+            total = EVERYTHING if wants_all else self._wanted - len(self._calls)
+            self._pump.request(room, self._upstream_demand.of(total))
+
+    def _changed(self) -> None:
+        self._start()  # also while the consumer is busy
+        if not self._calls:
+            self._signal.set()
+
+    def _start_all_groups(self) -> None:
+        if self._reads_groups:
+            return
+        self._reads_groups = True
+        if self._emitted and self._demand.on_group_run is not None:
+            self._demand.on_group_run()  # a call has ended before any group ran, so a later stage reads the groups
+        self._start()
+        self._signal.set()
 
     def _done(self, call: _Call[U]) -> None:
-        self._failed = self._failed or call.failed
+        if call.failed and self._failed is None:
+            self._failed = call
         if not self._ordered:
             self._line.append(call)
         self._signal.set()
 
     async def aclose(self) -> None:
         """Cancel the running calls and close upstream."""
-        await host.end(*(call.task for call in self._calls))
-        for call in self._calls:
-            call.forget()
-        self._calls.clear()
-        self._line.clear()
-        await close(self._pump)
+        self._upstream_demand = None
+        try:
+            await host.end(*(call.task for call in self._calls))
+        finally:
+            for call in self._calls:
+                call.forget()
+            self._calls.clear()
+            self._line.clear()
+            await close(self._pump)
 
 
-def mapping_async(function: Callable[[Any], Awaitable[Any]], parallelism: int, *, ordered: bool) -> Stage:
+def mapping_async(
+    function: Callable[[Any], Awaitable[Any]], parallelism: int, policy: RetryPolicy, *, ordered: bool
+) -> Stage:
     """Make the stages of `Source.map_async` and `Source.map_async_unordered`."""
     check_callable("function", function)
     check_count("parallelism", parallelism)
-    return attaching(lambda upstream: ParallelInlet(upstream, function, parallelism, ordered=ordered))
+    call = function if policy.attempts == 1 else partial(policy.call, function)
+    return attaching(lambda upstream: ParallelInlet(upstream, call, parallelism, ordered=ordered))

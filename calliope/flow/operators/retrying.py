@@ -1,14 +1,16 @@
-"""Retry: open a failed stream again, after a pause that grows."""
+"""Retry: open a failed stream again, or repeat a failed call, after a pause that grows."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from calliope.flow.arguments import check_callable, check_count
 from calliope.flow.clock import Clock, check_clock
+from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import Inlet, Open, Stage
 from calliope.flow.operators.sequences import checked_errors
 from calliope.flow.running.closing import close
+from calliope.flow.used_iterators import InputGoneError, UsedIterators
 
 T = TypeVar("T")
 
@@ -46,55 +48,92 @@ class Backoff:
         return longest * (1 - self.jitter * chance)
 
 
-class RetryInlet(Generic[T]):
-    """Opens a recipe again when a run of it has failed."""
+class RetryPolicy:
+    """Which errors lead to another attempt, how often, and after what pause; see `Source.retry`."""
 
-    def __init__(
-        self,
-        open_upstream: Open,
-        attempts: int,
-        backoff: Backoff,
-        errors: tuple[type[Exception], ...],
-        clock: Clock,
-        random: Callable[[], float],
-    ) -> None:
-        self._open = open_upstream
-        self._inlet: Inlet[T] = open_upstream()
-        self._attempts = attempts
-        self._failures = 0
+    def __init__(self, attempts: int, backoff: Backoff, errors: Any, clock: Clock, random: Callable[[], float]) -> None:
+        check_count("attempts", attempts)
+        check_callable("random", random)
+        check_clock(clock)
+        if not isinstance(backoff, Backoff):
+            raise TypeError(f"backoff must be a Backoff, not {backoff!r}")
+        self.attempts = attempts
         self._backoff = backoff
-        self._errors = errors
+        self._errors = checked_errors(errors)
         self._clock = clock
         self._random = random
 
-    async def pull(self, limit: int) -> Sequence[T]:
-        """Return the next elements of the current run; if it fails, start the next run."""
+    def fatal_error(self, error: Exception, failures: int, previous: Exception | None) -> Exception | None:
+        """Return the error to raise after that many failures, or None if another attempt follows."""
+        if not isinstance(error, InputGoneError):
+            return None if failures < self.attempts and isinstance(error, self._errors) else error
+        if previous is None:
+            return error
+        note = (
+            f"This was not retried, because {error}. To repeat one call, use map_async(..., attempts=3). "
+            "To read the input again, create it inside Source.defer(...), and call retry on that source."
+        )
+        if note not in getattr(previous, "__notes__", ()):
+            previous.add_note(note)
+        return previous
+
+    async def pause(self, failures: int) -> None:
+        """Wait until the next attempt is due."""
+        await self._clock.sleep(self._backoff.pause_seconds(failures, self._random()))
+
+    async def call(self, function: Callable[[Any], Awaitable[T]], element: Any) -> T:
+        """Return the result of the first call that succeeds."""
+        failures, failure = 0, None
         while True:
             try:
-                return await self._inlet.pull(limit)
-            except self._errors:
+                return await function(element)
+            except Exception as error:
+                failures += 1
+                fatal, failure = self.fatal_error(error, failures, failure), error
+            if fatal is not None:
+                raise fatal  # outside `except`, which would change its context
+            await self.pause(failures)
+
+
+class RetryInlet(Supplier[T]):
+    """Opens a recipe again when a run of it has failed."""
+
+    def __init__(self, open_upstream: Open, policy: RetryPolicy) -> None:
+        self._open = open_upstream
+        self._inlet: Inlet[T] = open_upstream()
+        self._policy = policy
+        self._failures = 0
+        self._failure: Exception | None = None
+        self._iterators: UsedIterators | None = None
+
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
+        """Return the next elements of the current run; if it fails, start the next run."""
+        if self._iterators is None:
+            self._iterators = UsedIterators(demand.iterators, outer_keeps_elements=demand.keeps_elements)
+        demand = demand._replace(iterators=self._iterators, keeps_elements=True)
+        while True:
+            try:
+                return await pull(self._inlet, limit, demand)
+            except Exception as error:
                 self._failures += 1
-                if self._failures == self._attempts:
-                    raise
+                fatal, self._failure = self._policy.fatal_error(error, self._failures, self._failure), error
+            if fatal is not None:
+                raise fatal
             await close(self._inlet)
-            await self._clock.sleep(self._backoff.pause_seconds(self._failures, self._random()))
+            self._iterators.fail_attempt(self._failure)
+            await self._policy.pause(self._failures)
             self._inlet = self._open()
 
     async def aclose(self) -> None:
         """Close the current run."""
+        self._failure = self._iterators = None
         await self._inlet.aclose()
 
 
-def retrying(attempts: int, backoff: Backoff, errors: Any, clock: Clock, random: Callable[[], float]) -> Stage:
+def retrying(policy: RetryPolicy) -> Stage:
     """Make the stage of `Source.retry`."""
-    check_count("attempts", attempts)
-    check_callable("random", random)
-    check_clock(clock)
-    if not isinstance(backoff, Backoff):
-        raise TypeError(f"backoff must be a Backoff, not {backoff!r}")
-    kinds = checked_errors(errors)
 
     def stage(open_upstream: Open) -> Open:
-        return lambda: RetryInlet(open_upstream, attempts, backoff, kinds, clock, random)
+        return lambda: RetryInlet(open_upstream, policy)
 
     return stage

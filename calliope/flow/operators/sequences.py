@@ -1,27 +1,31 @@
-"""Streams one after another: `concat`, `flat_map`, `recover`. Each inlet is closed before the next opens."""
+"""Streams one after another: `concat`, `flat_map`, `defer`, `recover`. Each inlet is closed before the next opens."""
 
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterable, Callable, Generator, Iterable, Iterator, Sequence
+from inspect import isawaitable
 from itertools import islice
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from calliope.flow.arguments import check_callable
+from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet, Open, Stage
+from calliope.flow.operators.awaiting import awaiting, is_asynchronous
 from calliope.flow.operators.origins import IterableInlet
-from calliope.flow.operators.stages import Recipe, attaching, check_recipes, inlet_of
+from calliope.flow.operators.stages import Recipe, attaching, chained, check_recipes, inlet_of
 from calliope.flow.operators.transforms import accumulating, mapping
 from calliope.flow.running.closing import close
+from calliope.flow.used_iterators import InputGoneError
 
 T = TypeVar("T")
 
 
-class ConcatInlet(Generic[T]):
+class ConcatInlet(Supplier[T]):
     """Emits the elements of several inlets, one inlet after another."""
 
     def __init__(self, opens: Iterable[Open]) -> None:
         self._opens = iter(opens)
         self._inlet: Inlet[T] | None = None
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements of the current inlet; at its end, continue with the next inlet."""
         while True:
             if self._inlet is None:
@@ -29,7 +33,7 @@ class ConcatInlet(Generic[T]):
                 if open_next is None:
                     return ()
                 self._inlet = open_next()
-            if chunk := await self._inlet.pull(limit):
+            if chunk := await pull(self._inlet, limit, demand):
                 return chunk
             await self._close_current()
 
@@ -64,7 +68,7 @@ def scanning(initial: Any, function: Callable[[Any, Any], Any]) -> Stage:
     return stage
 
 
-class FlattenInlet(Generic[T]):
+class FlattenInlet(Supplier[T]):
     """Emits the elements of each stream that its upstream emits."""
 
     def __init__(self, upstream: Inlet[Any]) -> None:
@@ -73,20 +77,23 @@ class FlattenInlet(Generic[T]):
         self._inner: Iterator[T] | None = None
         self._inlet: Inlet[T] | None = None
         self._error: Exception | None = None
+        self._is_retried = False
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements of the current inner stream; at its end, continue with the next one."""
         chunk: list[T] = []
         size = min(limit, CHUNK)
+        self._is_retried = demand.iterators is not None
         while not self._fill(chunk, size):
             if self._inlet is not None:
-                if elements := await self._inlet.pull(limit):
+                if elements := await pull(self._inlet, limit, demand):
                     return elements
                 await self._close_inner()
             else:
                 # One inner stream may already satisfy the demand, so a limited demand opens one inner stream at a
                 # time.
-                outer = await self._upstream.pull(limit if limit == EVERYTHING else 1)
+                streams = demand._replace(total=EVERYTHING if demand.wants_all else 1, on_group_run=None)
+                outer = await pull(self._upstream, limit if limit == EVERYTHING else 1, streams)
                 if not outer:
                     break
                 self._outer = iter(outer)
@@ -121,7 +128,9 @@ class FlattenInlet(Generic[T]):
                 return
 
     def _enter(self, stream: Any) -> None:
-        if isinstance(stream, (list, tuple)) or (isinstance(stream, Iterable) and not isinstance(stream, Recipe)):
+        if self._is_retried and isinstance(stream, Iterator):
+            self._inlet = IterableInlet(stream)  # it tells `retry` of the iterator
+        elif isinstance(stream, (list, tuple)) or (isinstance(stream, Iterable) and not isinstance(stream, Recipe)):
             self._inner = iter(stream)
         else:
             self._inlet = inlet_of(stream)
@@ -145,12 +154,34 @@ class FlattenInlet(Generic[T]):
 
 def flat_mapping(function: Callable[[Any], Any]) -> Stage:
     """Make the stage of `Source.flat_map`."""
-    to_streams = mapping(function)
-    flatten = attaching(FlattenInlet)
-    return lambda open_upstream: flatten(to_streams(open_upstream))
+    return chained(awaiting(function) if is_asynchronous(function) else mapping(function), attaching(FlattenInlet))
 
 
-class RecoverInlet(Generic[T]):
+class DeferInlet(Supplier[T]):
+    """Calls a function at the first pull, and emits the elements of the stream that it returns."""
+
+    def __init__(self, function: Callable[[], Any]) -> None:
+        self._function = function
+        self._inlet: Inlet[T] | None = None
+
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
+        """Return the next elements of the function's stream."""
+        if self._inlet is None:
+            self._inlet = await _open_result(self._function())
+        return await pull(self._inlet, limit, demand)
+
+    async def aclose(self) -> None:
+        """Close the stream if it is open."""
+        if self._inlet is not None:
+            await self._inlet.aclose()
+
+
+async def _open_result(stream: Any) -> Inlet[Any]:
+    # Some cursors can be awaited or iterated. Iterating does not load them whole.
+    return inlet_of(await stream if isawaitable(stream) and not isinstance(stream, AsyncIterable) else stream)
+
+
+class RecoverInlet(Supplier[T]):
     """Continues with another stream when its upstream fails."""
 
     def __init__(self, upstream: Inlet[T], function: Callable[[Any], Any], errors: tuple[type[Exception], ...]) -> None:
@@ -158,15 +189,17 @@ class RecoverInlet(Generic[T]):
         self._function = function
         self._errors = errors
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements of upstream, or of the stream that replaces it after an error."""
         try:
-            return await self._inlet.pull(limit)
+            return await pull(self._inlet, limit, demand)
+        except InputGoneError:
+            raise  # for the `retry` downstream; it stands for an error that this stage has not seen
         except self._errors as error:
             await close(self._inlet)
             self._errors = ()
-            self._inlet = inlet_of(self._function(error))
-        return await self._inlet.pull(limit)
+            self._inlet = await _open_result(self._function(error))
+        return await pull(self._inlet, limit, demand)
 
     async def aclose(self) -> None:
         """Close the current stream."""

@@ -2,11 +2,13 @@
 
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import AsyncIterable, Callable, Iterable
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from functools import reduce
 from typing import Any, Generic, TypeVar
 
 from calliope.flow.inlet import Inlet, Open, Stage
-from calliope.flow.operators.origins import AsyncIterableInlet, IterableInlet
+from calliope.flow.operators.origins import AsyncIterableInlet, FailedInlet, IterableInlet
+from calliope.flow.used_iterators import InputGoneError
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -32,6 +34,9 @@ class Pipe(ABC, Generic[T_contra, T_co]):
 Streamable = Recipe[T] | Iterable[T] | AsyncIterable[T]
 """The types that a function may return as a stream: a source, an iterable or an async iterable."""
 
+StreamResult = Streamable[T] | Awaitable[Streamable[T]]
+"""What a plain or an `async def` function returns as a stream."""
+
 
 def taken(held: deque[T], limit: int) -> list[T]:
     """Remove and return at most `limit` elements from the left of a deque."""
@@ -49,6 +54,17 @@ def attaching(attach: Callable[[Inlet[Any]], Inlet[Any]]) -> Stage:
         return lambda: attach(open_upstream())
 
     return stage
+
+
+def chained(*stages: Stage) -> Stage:
+    """Make one stage from several."""
+    return lambda open_upstream: reduce(lambda recipe, stage: stage(recipe), stages, open_upstream)
+
+
+def only_once(inlet: Inlet[Any], name: str) -> Open:
+    """Make a recipe from an open inlet. A second run fails: the closed inlet would look like an empty stream."""
+    unused = [inlet]
+    return lambda: unused.pop() if unused else FailedInlet(InputGoneError(f"{name} supports only one run"))
 
 
 def inlet_of(elements: Any) -> Inlet[Any]:

@@ -2,14 +2,16 @@
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from calliope.flow.arguments import check_count, check_seconds
 from calliope.flow.clock import Clock, check_clock
+from calliope.flow.demand import ALL, Demand, Supplier, pull
 from calliope.flow.errors import StreamTimeoutError
 from calliope.flow.inlet import EVERYTHING, Inlet, Stage
 from calliope.flow.operators.alarm import Alarm
 from calliope.flow.operators.stages import attaching
+from calliope.flow.operators.windows import missing_elements
 from calliope.flow.running.closing import close
 from calliope.flow.running.pump import Pump, Signal, offered
 
@@ -40,7 +42,7 @@ class TickInlet:
         self._ended = True
 
 
-class ThrottleInlet(Generic[T]):
+class ThrottleInlet(Supplier[T]):
     """Emits at most `n` elements in any period of `seconds`, by pulling upstream no faster."""
 
     def __init__(self, upstream: Inlet[T], n: int, seconds: float, clock: Clock) -> None:
@@ -50,13 +52,13 @@ class ThrottleInlet(Generic[T]):
         self._room = n
         self._passed: deque[tuple[float, int]] = deque()  # (time, number of elements) of the last `seconds`
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the elements that may pass now; if there are none, wait until one may."""
         self._forget()
         if not self._room:
             await self._clock.sleep(self._passed[0][0] + self._seconds - self._clock.now())
             self._room += self._passed.popleft()[1]
-        chunk = await self._upstream.pull(min(limit, self._room))
+        chunk = await pull(self._upstream, min(limit, self._room), demand)
         self._room -= len(chunk)
         self._passed.append((self._clock.now(), len(chunk)))
         return chunk
@@ -71,21 +73,22 @@ class ThrottleInlet(Generic[T]):
         await self._upstream.aclose()
 
 
-class BatchWithinInlet(Generic[T]):
+class BatchWithinInlet(Supplier[list[T]]):
     """Collects elements into batches, limited by a time and by a number of elements."""
 
     def __init__(self, upstream: Inlet[T], n: int, seconds: float, clock: Clock) -> None:
         self._n = n
         self._seconds = seconds
-        self._wanted = 0
+        self._limit = 0
+        self._demand = ALL
         self._held: list[T] = []
         self._signal = Signal()
         self._pump = Pump(upstream, self._changed)
         self._alarm = Alarm(clock, self._signal.set)
 
-    async def pull(self, limit: int) -> Sequence[list[T]]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[list[T]]:
         """Return the full batches, or one that has reached its maximum age, or the last one."""
-        self._wanted = EVERYTHING if limit > EVERYTHING // self._n else limit * self._n
+        self._limit, self._demand = limit, demand
         return await offered(self._signal, self._offer, limit)
 
     def _changed(self) -> None:
@@ -98,7 +101,8 @@ class BatchWithinInlet(Generic[T]):
         if self._held and not self._alarm.is_set:
             self._alarm.set(self._seconds)
         if len(self._held) < self._n:
-            self._pump.request(self._wanted if self._wanted == EVERYTHING else self._wanted - len(self._held))
+            total = missing_elements(self._demand.total, self._n, len(self._held))
+            self._pump.request(missing_elements(self._limit, self._n, len(self._held)), self._demand.of(total))
 
     def _offer(self, limit: int) -> Sequence[list[T]] | None:
         self._gather()
@@ -121,21 +125,23 @@ class BatchWithinInlet(Generic[T]):
     async def aclose(self) -> None:
         """Close upstream; drop a started batch."""
         self._held = []
-        await close(self._alarm, self._pump)
+        await close(self._pump, self._alarm)  # in this order, because an arriving element sets the alarm
 
 
-class DebounceInlet(Generic[T]):
+class DebounceInlet(Supplier[T]):
     """Emits an element when no other has followed it for a time."""
 
     def __init__(self, upstream: Inlet[T], seconds: float, clock: Clock) -> None:
         self._seconds = seconds
         self._held: Sequence[T] = ()
+        self._demand = ALL
         self._signal = Signal()
         self._pump = Pump(upstream, self._signal.set)
         self._alarm = Alarm(clock, self._signal.set)
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return one element that no other followed in time, or the last element."""
+        self._demand = demand
         return await offered(self._signal, self._offer, limit)
 
     def _offer(self, limit: int) -> Sequence[T] | None:
@@ -149,7 +155,7 @@ class DebounceInlet(Generic[T]):
         if self._pump.finished:
             self._pump.check()
             return ()
-        self._pump.request(EVERYTHING)
+        self._pump.request(EVERYTHING, self._demand)
         return None
 
     async def aclose(self) -> None:
@@ -158,7 +164,7 @@ class DebounceInlet(Generic[T]):
         await close(self._alarm, self._pump)
 
 
-class TimeoutInlet(Generic[T]):
+class TimeoutInlet(Supplier[T]):
     """Raises an error when a pull gets no element within a time."""
 
     def __init__(self, upstream: Inlet[T], seconds: float, clock: Clock) -> None:
@@ -167,9 +173,9 @@ class TimeoutInlet(Generic[T]):
         self._pump = Pump(upstream, self._signal.set)
         self._alarm = Alarm(clock, self._signal.set)
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the elements that arrive in time."""
-        self._pump.request(limit)
+        self._pump.request(limit, demand)
         self._alarm.set(self._seconds)
         return await offered(self._signal, self._offer, limit)
 

@@ -1,27 +1,29 @@
 """Stages that count elements: `take`, `drop` and `batch`."""
 
 from collections.abc import Sequence
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from calliope.flow.arguments import check_count
+from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet, Stage
 from calliope.flow.operators.stages import attaching
 
 T = TypeVar("T")
 
 
-class TakeInlet(Generic[T]):
+class TakeInlet(Supplier[T]):
     """Emits a number of elements, and requests no more than these."""
 
     def __init__(self, upstream: Inlet[T], n: int) -> None:
         self._upstream = upstream
         self._remaining = n
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements until `n` have been emitted."""
         if not self._remaining:
             return ()
-        chunk = await self._upstream.pull(min(limit, self._remaining))
+        demand = demand._replace(total=min(demand.total, self._remaining), is_open_ended=False)
+        chunk = await pull(self._upstream, min(limit, self._remaining), demand)
         self._remaining = self._remaining - len(chunk) if chunk else 0
         return chunk
 
@@ -31,26 +33,26 @@ class TakeInlet(Generic[T]):
         await self._upstream.aclose()
 
 
-class DropInlet(Generic[T]):
+class DropInlet(Supplier[T]):
     """Skips a number of elements and emits all others."""
 
     def __init__(self, upstream: Inlet[T], n: int) -> None:
         self._upstream = upstream
         self._remaining = n
 
-    async def pull(self, limit: int) -> Sequence[T]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements after the skipped ones."""
         while self._remaining:
-            chunk = await self._upstream.pull(min(self._remaining, CHUNK))
+            chunk = await pull(self._upstream, min(self._remaining, CHUNK), demand.plus(self._remaining))
             self._remaining = self._remaining - len(chunk) if chunk else 0
-        return await self._upstream.pull(limit)
+        return await pull(self._upstream, limit, demand)
 
     async def aclose(self) -> None:
         """Close upstream."""
         await self._upstream.aclose()
 
 
-class BatchInlet(Generic[T]):
+class BatchInlet(Supplier[list[T]]):
     """Collects elements into lists of equal length; the last one may be shorter."""
 
     def __init__(self, upstream: Inlet[T], n: int) -> None:
@@ -60,19 +62,19 @@ class BatchInlet(Generic[T]):
         self._ended = False
         self._error: Exception | None = None
 
-    async def pull(self, limit: int) -> Sequence[list[T]]:
+    async def supply(self, limit: int, demand: Demand) -> Sequence[list[T]]:
         """Return the full batches, or the rest at the end."""
         while len(self._held) < self._n and not self._ended:
             try:
-                chunk = await self._upstream.pull(self._demand(limit))
+                chunk = await pull(self._upstream, self._missing(limit), demand.of(self._missing(demand.total)))
             except Exception as error:
                 self._error, chunk = error, ()
             self._ended = not chunk
             self._held += chunk
         return self._full() or self._rest()
 
-    def _demand(self, limit: int) -> int:
-        return EVERYTHING if limit > EVERYTHING // self._n else limit * self._n - len(self._held)
+    def _missing(self, batches: int) -> int:
+        return missing_elements(batches, self._n, len(self._held))
 
     def _full(self) -> list[list[T]]:
         end = len(self._held) - len(self._held) % self._n
@@ -91,6 +93,11 @@ class BatchInlet(Generic[T]):
         self._ended, self._error = True, None
         self._held = []
         await self._upstream.aclose()
+
+
+def missing_elements(batches: int, n: int, held: int) -> int:
+    """Return how many more elements a number of batches of `n` need."""
+    return EVERYTHING if batches >= EVERYTHING // n else batches * n - held
 
 
 def taking(n: int) -> Stage:

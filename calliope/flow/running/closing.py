@@ -1,5 +1,6 @@
 """Closing at the end of a run: it closes everything and cannot be interrupted."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Protocol, TypeVar
@@ -34,12 +35,14 @@ async def close(*inlets: Closeable) -> None:
 
 
 async def _close_all(inlets: tuple[Closeable, ...]) -> None:
-    errors: list[Exception] = []
+    errors: list[BaseException] = []
     for inlet in inlets:
         try:
             await inlet.aclose()
         except Exception as error:
             errors.append(error)
+        except asyncio.CancelledError as cancellation:  # no shield stops `Task.cancel`
+            errors.insert(0, cancellation)
     if errors:
         raise errors[0]
 

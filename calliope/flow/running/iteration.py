@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
 
+from calliope.flow.demand import ALL, Demand, pull
 from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet
 from calliope.flow.running.close_on_break import dropper
 from calliope.flow.running.closing import close
@@ -20,13 +21,8 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
     """
 
     def __init__(self, open: Callable[[], Inlet[T]]) -> None:  # noqa: A002 - the verb of the domain
-        self._open = open
-        self._inlet: Inlet[T] | None = None
-        self._drop: Callable[[Inlet[Any]], None] | None = None
+        self._chunks = _Chunks(open)
         self._elements: Iterator[T] = iter(())
-        self._demand = 1
-        self._ended = False
-        self._pulling = False
 
     def __aiter__(self) -> "SourceIterator[T]":
         return self
@@ -34,12 +30,36 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
     async def __anext__(self) -> T:
         for element in self._elements:
             return element
-        self._elements = iter(await self._refill())
-        for element in self._elements:
+        try:
+            elements = self._elements = iter(await self._chunks.next())
+        finally:
+            # On Python 3.12 and 3.13, an error that a stage keeps refers to this frame, even after the frame has ended.
+            del self
+        for element in elements:
             return element
         raise StopAsyncIteration
 
-    async def _refill(self) -> Sequence[T]:
+    async def aclose(self) -> None:
+        """Close everything upstream, and drop the elements that were pulled but not returned yet."""
+        self._elements = iter(())
+        await self._chunks.aclose()
+
+    def __del__(self) -> None:
+        self._chunks.drop()
+
+
+class _Chunks(Generic[T]):
+    """The run behind an iterator. It does not refer to the iterator, so that a `break` always drops that."""
+
+    def __init__(self, open: Callable[[], Inlet[T]]) -> None:  # noqa: A002 - the verb of the domain
+        self._open = open
+        self._inlet: Inlet[T] | None = None
+        self._drop: Callable[[Inlet[Any]], None] | None = None
+        self._demand = 1
+        self._ended = False
+        self._pulling = False
+
+    async def next(self) -> Sequence[T]:
         if self._pulling:
             raise RuntimeError("another task is already waiting for this iterator's next element")
         self._pulling = True
@@ -55,7 +75,7 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
             self._inlet, self._drop = self._open(), dropper()
         demand, self._demand = self._demand, self._demand * 2 if self._demand < CHUNK else EVERYTHING
         try:
-            chunk = await self._inlet.pull(demand)
+            chunk = await pull(self._inlet, demand, ALL if demand == EVERYTHING else Demand(demand, is_open_ended=True))
         except BaseException as error:
             await self._close_after(error)
             if isinstance(error, StopAsyncIteration):  # it would end the loop silently
@@ -66,9 +86,7 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
         return chunk
 
     async def aclose(self) -> None:
-        """Close everything upstream, and drop the elements that were pulled but not returned yet."""
         self._ended = True
-        self._elements = iter(())
         inlet, self._inlet = self._inlet, None
         if inlet is not None:
             await close(inlet)
@@ -79,6 +97,6 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
         except Exception as second:
             error.add_note(f"closing the stream also failed: {second!r}")
 
-    def __del__(self) -> None:
+    def drop(self) -> None:
         if self._inlet is not None and self._drop is not None:
             self._drop(self._inlet)

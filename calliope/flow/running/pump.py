@@ -10,6 +10,7 @@ from typing import Generic, TypeVar
 
 import anyio
 
+from calliope.flow.demand import ALL, Demand, pull
 from calliope.flow.inlet import Inlet
 from calliope.flow.running import host
 from calliope.flow.running.close_on_break import is_by_hand
@@ -62,6 +63,7 @@ class Pump(Generic[T]):
         self._changed = changed
         self._chunk: Sequence[T] = ()
         self._wanted = 0
+        self._demand = ALL
         self._wake = Signal()
         self._task: host.Background | None = None
         self._pulling = False
@@ -86,14 +88,15 @@ class Pump(Generic[T]):
         if self.error is not None and not self._chunk:
             raise self.error
 
-    def request(self, limit: int) -> None:
-        """Start a pull.
+    def request(self, limit: int, demand: Demand) -> None:
+        """Start a pull. A demand below the limit is raised to it.
 
         Do nothing if a pull is running, if elements of the last pull are left, or if the inlet has ended.
         """
         if self._wanted or self._pulling or self._chunk or self._ended or self._stopped:
             return
         self._wanted = limit
+        self._demand = demand if demand.total >= limit else demand.of(limit)
         if self._task is None:
             self._task = host.start(self._run)
         else:
@@ -117,13 +120,15 @@ class Pump(Generic[T]):
                 self.error = error
             raise
         except BaseException as error:
-            self._record(error)
+            # A pull can fail just as it is stopped. Only an error of its clean-up counts as an error of closing.
+            if not self._stopped or _follows_cancellation(error):
+                self._record(error)
         finally:
             await self._end()
 
     async def _pull(self) -> None:
         self._pulling = True
-        chunk = await self._inlet.pull(self._wanted)
+        chunk = await pull(self._inlet, self._wanted, self._demand)
         self._pulling, self._wanted = False, 0
         if chunk:
             self._chunk = chunk
@@ -174,3 +179,9 @@ class Pump(Generic[T]):
         error, self._closing_error = self._closing_error, None
         if error is not None:
             raise error
+
+
+def _follows_cancellation(error: BaseException | None) -> bool:
+    while error is not None and not isinstance(error, anyio.get_cancelled_exc_class()):
+        error = error.__context__
+    return error is not None

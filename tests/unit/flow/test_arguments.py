@@ -96,7 +96,7 @@ def test_a_flow_has_all_stages_that_a_source_has() -> None:
 
     runs = {"open", "run_with", "run_fold", "run_for_each", "run_collect", "run_first", "run_drain", "running"}
     origins = {"of", "single", "empty", "failed", "repeat", "from_iterable", "from_async", "from_inlet"}
-    origins |= {"unfold", "tick", "queue"}
+    origins |= {"defer", "unfold", "tick", "queue"}
     assert stages(Flow) - {"attach"} == stages(Source) - runs - origins
 
 

@@ -425,3 +425,20 @@ async def test_streams_work_under_a_task_factory_that_starts_tasks_at_once(
     finally:
         loop.set_task_factory(None)
     assert (live.opened, live.closed) == (2, 2)
+
+
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.parametrize("turns", range(24))
+async def test_a_native_cancellation_while_closing_still_closes_everything(turns: int) -> None:
+    first, second = Probe([0, 1], stalls=True), Probe((), stalls=True)
+    calls = first.source.merge(second.source).map_async(lambda number: asyncio.sleep(number * 3600), 3)
+    tasks = asyncio.all_tasks()
+    run = asyncio.create_task(calls.batch_within(1, 3600).take_while(lambda _: False).run_drain())
+    inner = asyncio.create_task(calls.take_while(lambda _: False).run_drain())
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    run.cancel()
+    inner.cancel()
+    await settle()
+    assert (first.is_closed, second.is_closed) == (True, True)
+    assert asyncio.all_tasks() <= tasks

@@ -126,3 +126,20 @@ async def test_an_error_reaches_the_consumer_of_a_broadcast_once_and_as_itself()
     with pytest.raises(ValueError, match="x") as caught:
         await Probe([1], error=error).source.broadcast(Flow(), Flow().map_async(identity, 2)).run_drain()
     assert caught.value is error
+
+
+async def test_flat_map_merge_opens_a_further_stream_when_one_has_ended() -> None:
+    queues, seen = [Source.queue() for _ in range(3)], []
+    async with Source.of(*queues).flat_map_merge(lambda queue: queue, 2).running(Sink.for_each(seen.append)):
+        await queues[2].put("third")
+        await queues[1].put("second")
+        await settle()
+        assert seen == ["second"]
+        queues[0].close()
+        await settle()
+        assert seen == ["second", "third"]
+
+
+async def test_flat_map_merge_raises_the_error_of_upstream_although_a_stream_never_ends() -> None:
+    with pytest.raises(ValueError, match="outer"):
+        await Probe([1], error=ValueError("outer")).source.flat_map_merge(Source.repeat, 2).run_drain()

@@ -83,6 +83,7 @@ nav:
   - Store events:
       - events/event-streams.md
       - events/queries.md
+      - events/sources-flows-and-sinks.md
       - events/values-and-names.md
       - events/changing-events.md
       - events/snapshots.md

@@ -99,6 +99,18 @@ def calling_in_parallel(setting: Setting) -> Table:
     )
 
 
+def exporting(setting: Setting) -> Table:
+    """Measure a narrow stage after a parallel one."""
+    count = setting.count(2_000)
+    contenders = [Contender("calliope: two map_async", _rate(count, partial(_export, count)))]
+    if aiostream is not None:
+        contenders.append(Contender("aiostream: two maps", _rate(count, partial(_aiostream_export, count)), target=1))
+    contenders.append(Contender("eight tasks that only send", _rate(count, partial(_only_send, count))))
+    return compare(
+        setting, "Send eight requests of 2 ms at a time, then save one at a time", ELEMENTS_PER_SECOND, contenders
+    )
+
+
 def handing_over(setting: Setting) -> Table:
     """Measure how long one live element takes through a queue and three stages to its consumer."""
     count = setting.count(20_000)
@@ -204,6 +216,30 @@ async def _aiostream_in_parallel(count: int) -> int:
     return int(await (elements | through | aiostream.pipe.reduce(add, initializer=0)))
 
 
+async def _send(x: int) -> int:
+    await asyncio.sleep(0.002)
+    return x
+
+
+async def _export(count: int) -> int:
+    return await Source.from_iterable(range(count)).map_async(_send, 8).map_async(passed_on, 1).run_fold(0, add)
+
+
+async def _aiostream_export(count: int) -> int:
+    sent: Any = aiostream.stream.range(count) | aiostream.pipe.map(_send, task_limit=8)
+    return int(await (sent | aiostream.pipe.map(passed_on, task_limit=1) | aiostream.pipe.reduce(add, initializer=0)))
+
+
+async def _only_send(count: int) -> None:
+    numbers = iter(range(count))
+
+    async def work() -> None:
+        for number in numbers:
+            await _send(number)
+
+    await asyncio.gather(*(work() for _ in range(8)))
+
+
 def _live(count: int) -> Callable[[], Awaitable[None]]:
     async def run() -> None:
         queue, handled = Source.queue(16), asyncio.Event()
@@ -236,7 +272,7 @@ def _live_by_hand(count: int) -> Callable[[], Awaitable[None]]:
     return run
 
 
-BENCHMARKS: tuple[Benchmark, ...] = (three_stages, ten_stages, iterating, calling_in_parallel, handing_over)
+BENCHMARKS: tuple[Benchmark, ...] = (three_stages, ten_stages, iterating, calling_in_parallel, exporting, handing_over)
 
 
 def main() -> None:

@@ -1,6 +1,7 @@
 """What an operator has added to the tables of a view outlasts a new version, or the log names it."""
 
 import logging
+from random import Random
 
 import pytest
 
@@ -71,3 +72,30 @@ async def test_a_dependent_view_stays_and_is_named_when_it_breaks(shop, caplog):
     assert await shop.sql("SELECT * FROM report") == [(3,)]
     (message,) = caplog.messages
     assert "['notes']" in message
+
+
+@on_postgres
+@pytest.mark.parametrize(("old", "new", "first_long"), [("TEXT", SALE, 1), ("TEXT", WIDER, 1), ("VARCHAR(9)", SALE, 3)])
+async def test_a_new_version_drops_an_index_to_store_longer_values(shop, caplog, old, new, first_long):
+    def note(record, rows):
+        long = Random(0).randbytes(3000).hex()
+        rows.write("INSERT INTO sale (note) VALUES (:note)", note=long if record.data.n >= first_long else "")
+
+    await shop.deploy(SALE.replace("note TEXT", f"note {old}"), "CREATE INDEX IF NOT EXISTS by_note ON sale (note)")
+    await shop.sql("CREATE INDEX by_tenant ON sale (tenant)")
+    await shop.deploy(new, version=2, handler=note)
+    await shop.sell("acme", 3)
+    await shop.deploy(new, version=2, handler=note)
+    assert await indexes(shop) == ["by_tenant"]
+    assert not caplog.messages
+
+
+@on_postgres
+async def test_the_advice_quotes_the_columns_and_the_filter_of_a_publication(shop, caplog):
+    await shop.deploy()
+    limits = {"part": "(tenant, n) WHERE (n > 1)", "few": "WHERE (n > 2)", "whole": ""}
+    for name, limit in limits.items():
+        await shop.sql(f"CREATE PUBLICATION {name} FOR TABLE sale {limit} WITH (publish = 'insert')")
+    await shop.deploy(WIDER, version=2)
+    (message,) = caplog.messages
+    assert f"sale [publication few had only {limits['few']}] [publication part had only {limits['part']}]." in message

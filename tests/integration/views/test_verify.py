@@ -171,7 +171,9 @@ async def test_the_checks_of_0_4_0_are_deprecated(shop):
 
 @on_postgres
 async def test_a_definition_cannot_drop_what_is_in_use(shop):
-    async with shop.projection(SALE, "DROP VIEW IF EXISTS listed", "CREATE VIEW listed AS TABLE sale") as projection:
+    async with shop.projection(
+        SALE, "DO $$ BEGIN DROP VIEW IF EXISTS listed; END $$", "CREATE VIEW listed AS TABLE sale"
+    ) as projection:
         await projection.catch_up()
         with pytest.raises(ProjectionError, match="would drop or alter listed"):
             await projection.verify()

@@ -19,7 +19,11 @@ from calliope.domain.views.tables.definitions import without_comments
 from calliope.domain.views.tables.postgres_shape import COUNTERPARTS
 from calliope.stores.postgres.client.outages import sqlstate_of
 
+TOO_LARGE = "54000"
+"""PostgreSQL's code for a value that an index cannot hold."""
+
 # Each row has a statement for the old table and, for a plain index, one for the rebuilt table.
+# A B-tree holds about 2,700 bytes, or 670 characters. If a column has outgrown that, a later event could fail.
 _IN_POSTGRES = text(
     f"""
     WITH parts (relation, name, body, sql, is_plain) AS NOT MATERIALIZED (
@@ -33,7 +37,14 @@ _IN_POSTGRES = text(
         FROM pg_constraint WHERE contype NOT IN ('n', 't')
         UNION ALL SELECT tgrelid, tgname, NULL, pg_get_triggerdef(oid), false FROM pg_trigger WHERE NOT tgisinternal
     )
-    SELECT sql, CASE WHEN is_plain THEN format('CREATE INDEX %I ON %s%s', name, new.oid::regclass, body) END
+    SELECT sql, CASE WHEN is_plain THEN format('CREATE INDEX %I ON %s%s', name, new.oid::regclass, body) END,
+        starts_with(body, ' USING btree') AND EXISTS (
+            SELECT FROM pg_index JOIN pg_class AS listed ON listed.oid = indexrelid AND listed.relname = had.name
+                JOIN pg_attribute AS short ON short.attrelid = indrelid AND short.attnum = ANY (indkey)
+                JOIN pg_attribute AS long ON long.attrelid = new.oid AND long.attname = short.attname
+            WHERE indrelid = old.oid AND long.atttypid IN ('text'::regtype, 'varchar'::regtype) AND short.atttypmod > 0
+                AND long.atttypmod NOT BETWEEN 0 AND greatest(670, short.atttypmod)
+        )
     FROM {COUNTERPARTS}, LATERAL (SELECT * FROM parts WHERE relation = old.oid OFFSET 0) AS had
     WHERE NOT EXISTS (
         SELECT FROM parts WHERE relation = new.oid
@@ -64,8 +75,12 @@ _logger = logging.getLogger(__name__)
 async def keep_in_postgres(connection: AsyncConnection, schema: str) -> list[str]:
     """Give the tables in the schema of a rebuild the plain indexes of the current ones. Return the SQL of the rest."""
     found = (await connection.execute(_IN_POSTGRES, {"schema": schema})).all()
-    await create_indexes(connection, [index for _, index in found if index])
-    return [sql for sql, index in found if not index]
+    for sql, index, is_outgrown in found:
+        if index and is_outgrown:
+            _logger.info(_UNFIT, sql)
+        elif index:
+            await create_indexes(connection, [index])
+    return [sql for sql, index, _ in found if not index]
 
 
 async def find_in_sqlite(connection: AsyncConnection) -> tuple[list[str], list[str]]:
@@ -91,7 +106,9 @@ async def create_indexes(connection: AsyncConnection, statements: Sequence[str])
             async with connection.begin_nested():
                 await run_sql(connection, statement)
         except DBAPIError as error:
-            is_invalid = (sqlstate_of(error) or "").startswith(("22", "42"))  # of the data, or of the statement
+            is_invalid = (sqlstate_of(error) or "").startswith(
+                ("22", TOO_LARGE, "42")
+            )  # of the data, or of the statement
             if not is_invalid and getattr(error.orig, "sqlite_errorname", "") != "SQLITE_ERROR":
                 raise
             _logger.info(_UNFIT, statement)

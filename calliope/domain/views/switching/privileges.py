@@ -13,9 +13,11 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.views.engines.engine import run_sql
 from calliope.domain.views.tables.postgres_shape import COUNTERPARTS
+from calliope.domain.views.tables.redefined import ROLE, SET_PATH
 
-_ROLE = "CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END"
-_GRANTEE = f"{_ROLE} || CASE WHEN is_grantable THEN ' WITH GRANT OPTION' ELSE '' END"
+_GRANTEE = f"{ROLE} || CASE WHEN is_grantable THEN ' WITH GRANT OPTION' ELSE '' END"
+_ROUTINES = """pg_proc AS new JOIN pg_proc AS old ON new.pronamespace = CAST(:schema AS regnamespace)
+    AND old.oid = to_regprocedure(quote_ident(new.proname) || '(' || oidvectortypes(new.proargtypes) || ')')"""
 
 # Step 1 takes back default privileges, which an operator may have revoked from the old object.
 # In step 4, a table takes its sequences along, so it comes first. In steps 2 and 3, the definitions win.
@@ -27,11 +29,9 @@ _PROTECTION = text(
         FROM {COUNTERPARTS}
         UNION ALL SELECT 'ROUTINE', old.oid::regprocedure::text, old.proowner, new.proowner,
             coalesce(old.proacl, acldefault('f', old.proowner)), coalesce(new.proacl, acldefault('f', new.proowner))
-        FROM pg_proc AS new JOIN pg_proc AS old
-            ON old.oid = to_regprocedure(quote_ident(new.proname) || '(' || oidvectortypes(new.proargtypes) || ')')
-        WHERE new.pronamespace = CAST(:schema AS regnamespace)
+        FROM {_ROUTINES}
     )
-    SELECT format('REVOKE ALL ON %s %s FROM %s', kind, name, {_ROLE}), 1 AS step
+    SELECT format('REVOKE ALL ON %s %s FROM %s', kind, name, {ROLE}), 1 AS step
     FROM objects, aclexplode(new_rights) WHERE grantee <> new_owner
     UNION SELECT format('ALTER TABLE %s %s ROW LEVEL SECURITY', old.oid::regclass, verb), 2
     FROM {COUNTERPARTS}, LATERAL (VALUES ('ENABLE', old.relrowsecurity), ('FORCE', old.relforcerowsecurity))
@@ -39,11 +39,14 @@ _PROTECTION = text(
     UNION SELECT format('ALTER VIEW %s SET (%s)', old.oid::regclass, setting), 2
     FROM {COUNTERPARTS}, unnest(old.reloptions) AS setting
     WHERE old.relkind = 'v' AND strpos(concat(new.reloptions), split_part(setting, '=', 1)) = 0
+    UNION SELECT format('ALTER ROUTINE %s %s', old.oid::regprocedure, {SET_PATH}), 2
+    FROM {_ROUTINES}, unnest(old.proconfig) AS setting
+    WHERE new.prosecdef AND starts_with(setting, 'search_path=') AND strpos(concat(new.proconfig), 'search_path=') = 0
     UNION SELECT format('CREATE POLICY %I ON %s AS %s FOR %s TO %s%s%s', polname, old.oid::regclass,
         CASE WHEN polpermissive THEN 'PERMISSIVE' ELSE 'RESTRICTIVE' END,
         CASE polcmd WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE' WHEN 'd' THEN 'DELETE'
             WHEN '*' THEN 'ALL' END,
-        (SELECT string_agg({_ROLE}, ', ') FROM unnest(polroles) AS grantee),
+        (SELECT string_agg({ROLE}, ', ') FROM unnest(polroles) AS grantee),
         ' USING (' || pg_get_expr(polqual, polrelid) || ')',
         ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')'), 3
     FROM {COUNTERPARTS} JOIN pg_policy ON polrelid = old.oid
@@ -58,15 +61,6 @@ _PROTECTION = text(
     ORDER BY step, 1
     """
 )
-# `pg_read_all_data` opens every schema, but obeys row-level security.
-_HIDING = text(
-    f"""
-    SELECT format('REVOKE ALL ON SCHEMA %I FROM %s', nspname, {_ROLE}) FROM pg_namespace, aclexplode(nspacl)
-    WHERE oid = CAST(:schema AS regnamespace) AND grantee <> nspowner
-    UNION SELECT format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY', new.oid::regclass)
-    FROM {COUNTERPARTS} WHERE old.relrowsecurity AND new.relkind IN ('r', 'p')
-    """
-)
 _LOCKS = text(
     f"SELECT format('LOCK TABLE %s', old.oid::regclass) FROM {COUNTERPARTS}"
     " WHERE old.relkind IN ('r', 'p') AND NOT old.relispartition ORDER BY 1"
@@ -79,12 +73,6 @@ _SECURED = text(
     "SELECT name FROM unnest(CAST(:tables AS text[])) AS name JOIN pg_class ON oid = to_regclass(quote_ident(name))"
     " WHERE relrowsecurity"
 )
-
-
-async def hide_copy(connection: AsyncConnection, schema: str) -> None:
-    """Keep other roles from reading the tables in the schema of a rebuild."""
-    for statement in await connection.scalars(_HIDING, {"schema": schema}):
-        await run_sql(connection, statement)
 
 
 async def read_protection(connection: AsyncConnection, schema: str) -> Sequence[str]:

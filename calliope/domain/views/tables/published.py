@@ -32,6 +32,19 @@ SELECT DISTINCT pg_class.oid::regclass::text FROM pg_class JOIN pg_namespace ON 
 JOIN pg_publication_tables ON schemaname = nspname AND tablename = relname
 """
 _PUBLISHED_AMONG = text(f"{_PUBLISHED} WHERE pg_class.oid::regclass::text = ANY (CAST(:tables AS text[])) ORDER BY 1")
+# Through JSON, because PostgreSQL 14 lacks these columns.
+_LIMITS = text("""
+SELECT concat(quote_ident(pubname), ' had only', ' (' || (
+    SELECT string_agg(quote_ident(name), ', ') FROM jsonb_array_elements_text(to_jsonb(shown) -> 'attnames') AS name
+    WHERE to_jsonb(listed) ->> 'prattrs' IS NOT NULL
+) || ')', ' WHERE ' || (to_jsonb(shown) ->> 'rowfilter'))
+FROM pg_publication_tables AS shown JOIN pg_publication USING (pubname)
+JOIN pg_publication_rel AS listed ON prpubid = pg_publication.oid JOIN pg_class ON pg_class.oid = prrelid
+WHERE prrelid = CAST(:table AS regclass) AND tablename = relname
+    AND quote_ident(schemaname) = relnamespace::regnamespace::text
+    AND coalesce(to_jsonb(listed) ->> 'prattrs', to_jsonb(listed) ->> 'prqual') IS NOT NULL
+ORDER BY 1
+""")
 _PUBLISHED_IN = text(f"{_PUBLISHED} WHERE nspname = :schema LIMIT 1")
 _LOGGED_IN = text(
     "SELECT oid::regclass::text FROM pg_class"
@@ -81,8 +94,12 @@ async def unpublish(connection: AsyncConnection, schema: str) -> list[str]:
 
 
 async def published_among(connection: AsyncConnection, tables: Sequence[str]) -> Sequence[str]:
-    """Return those of some tables that are published. Both have the names that PostgreSQL prints."""
-    return (await connection.execute(_PUBLISHED_AMONG, {"tables": list(tables)})).scalars().all()
+    """Describe those of some tables that are published, with the column lists and row filters that go with them."""
+    described = []
+    for table in await connection.scalars(_PUBLISHED_AMONG, {"tables": list(tables)}):
+        limits = await connection.scalars(_LIMITS, {"table": table})
+        described.append(table + "".join(f" [publication {each}]" for each in limits))
+    return described
 
 
 def warn_of_new_tables(tables: Sequence[str]) -> None:
@@ -90,7 +107,8 @@ def warn_of_new_tables(tables: Sequence[str]) -> None:
     if tables:
         _logger.warning(
             "a rebuild has changed the definitions of published tables, and subscribers lack their new rows: %s. Add"
-            " them again to each publication that lists its tables. Then drop them on each subscriber, create them"
-            " with the new definitions, and run ALTER SUBSCRIPTION … REFRESH PUBLICATION",
+            " them again to each publication that lists its tables, with the same column list and row filter: without"
+            " these, it publishes everything. Then drop them on each subscriber, create them with the new definitions,"
+            " and run ALTER SUBSCRIPTION … REFRESH PUBLICATION",
             ", ".join(tables),
         )

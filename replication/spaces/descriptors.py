@@ -5,7 +5,7 @@ import sys
 from contextlib import suppress
 from importlib import import_module
 
-SPACE_DESCRIPTORS = 12
+SPACE_DESCRIPTORS = 13
 """About how many descriptors an open space needs."""
 
 _WANTED = 65_536, 10_240  # macOS can refuse more than the second, whatever its hard limit is

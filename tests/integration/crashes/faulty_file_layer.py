@@ -4,9 +4,12 @@ It is between the page checksums and the files of the system:
 
     journal ── page checksums ── faulty file layer ── operating system
 
+Syncs do not pass through SQLite's layers, so it also stands in for that system call.
+
 From its records, `power_cut` can compute what a disk would hold after a power failure at any moment.
 """
 
+import errno
 import os
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,7 +21,9 @@ import apsw
 
 from calliope.journal import Journal
 from calliope.stores.sqlite import Durability, SqliteStore
+from calliope.stores.sqlite.files.borrowed import Identity, identity_of
 from calliope.stores.sqlite.files.page_checksums import PageChecksums
+from calliope.stores.sqlite.files.syncing import sync_descriptor
 
 CallKind = Literal["create", "write", "sync", "failed sync", "truncate", "delete", "acknowledge"]
 
@@ -132,7 +137,8 @@ class FaultyFileLayer(apsw.VFS):
         self.fault = fault
         self.vfs = f"checksums-over-faults-{number}"
         super().__init__(f"faults-{number}", "")
-        self._checksums = PageChecksums(self.vfs, f"faults-{number}")
+        self._checksums = PageChecksums(self.vfs, f"faults-{number}", self._sync)
+        self._names: dict[Identity | None, str] = {}
 
     def journal(self, path: Path, durability: Durability = "full") -> Journal:
         """Return the journal at a path that uses this layer."""
@@ -148,7 +154,19 @@ class FaultyFileLayer(apsw.VFS):
         path = name.filename() if isinstance(name, apsw.URIFilename) else name
         if path is not None and not os.path.exists(path):
             self.calls.append(FileCall("create", os.path.basename(path)))
-        return _FaultyFile(self, os.path.basename(path or ""), name, flags)
+        file = _FaultyFile(self, os.path.basename(path or ""), name, flags)
+        if path is not None:
+            self._names[identity_of(path)] = os.path.basename(path)
+        return file
+
+    def _sync(self, descriptor: int, flags: int) -> None:
+        call = FileCall("sync", self._names[identity_of(descriptor)])
+        try:
+            self.fault.meet(call, lambda: self.calls.append(FileCall("failed sync", call.file)))
+        except apsw.Error as error:
+            raise OSError(errno.ENOSPC if isinstance(error, apsw.FullError) else errno.EIO, str(error)) from None
+        sync_descriptor(descriptor, flags)
+        self.calls.append(call)
 
     def xDelete(self, filename: str, syncdir: bool) -> None:
         call = FileCall("delete", os.path.basename(filename))
@@ -176,10 +194,7 @@ class _FaultyFile(apsw.VFSFile):
         write(data)
 
     def xSync(self, flags: int) -> None:
-        call = FileCall("sync", self._name)
-        self._layer.fault.meet(call, lambda: self._layer.calls.append(FileCall("failed sync", self._name)))
-        super().xSync(flags)
-        self._layer.calls.append(call)
+        raise AssertionError(f"SQLite syncs {self._name} itself, so this test misses the path of a real journal")
 
     def xTruncate(self, newsize: int) -> None:
         call = FileCall("truncate", self._name, newsize)

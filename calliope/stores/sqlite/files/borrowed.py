@@ -16,9 +16,8 @@ from typing import Any
 from calliope.runtime.recent import Recent
 
 fcntl: Any = None
-if sys.platform == "linux":
-    with suppress(ImportError):
-        fcntl = import_module("fcntl")
+with suppress(ImportError):
+    fcntl = import_module("fcntl")
 
 Identity = tuple[int, int]
 """The device and the inode of a file. No other file can get them while it is open."""
@@ -26,6 +25,7 @@ Identity = tuple[int, int]
 DESCRIPTORS_MAX = 1024
 """For how many paths the last descriptor is remembered. It saves a search for each new connection."""
 
+_IS_LINUX = sys.platform == "linux"
 _LISTING = "/dev/fd"
 _LOCK = struct.Struct("hhqqi4x")  # `struct flock` on Linux
 
@@ -39,11 +39,13 @@ class Borrowed:
     Args:
         path: the path that the file has, or had.
         identity: the file.
+        is_writable: whether to take only a descriptor that can write. Some file systems sync through no other.
     """
 
-    def __init__(self, path: str, identity: Identity) -> None:
+    def __init__(self, path: str, identity: Identity, *, is_writable: bool = False) -> None:
         self.path = path
         self.identity = identity
+        self._is_writable = is_writable
         self._descriptor = _last.get(path, -1)
 
     def start(self, count: int) -> tuple[bytes, int] | None:
@@ -68,7 +70,7 @@ class Borrowed:
 
     def is_locked_elsewhere(self, offset: int) -> bool:
         """Return whether another process has locked a byte for writing. Only Linux is asked."""
-        if fcntl is None or self.start(0) is None:
+        if not _IS_LINUX or fcntl is None or self.start(0) is None:
             return False
         with suppress(OSError):
             asked = _LOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0)
@@ -82,6 +84,8 @@ class Borrowed:
 
     def _read(self, descriptor: int, count: int, offset: int = 0) -> tuple[bytes, int] | None:
         try:
+            if self._is_writable and not (fcntl and fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_RDWR):
+                return None
             data = os.pread(descriptor, count, offset)  # type: ignore[attr-defined, unused-ignore]
         except OSError:
             return None
@@ -104,8 +108,8 @@ class Pin:
             weakref.finalize(self, os.close, os.open(path, os.O_PATH))  # type: ignore[attr-defined, unused-ignore]
 
 
-def identity_of(path: str) -> Identity | None:
-    """Return which file is at a path; None if there is none."""
+def identity_of(path: str | int) -> Identity | None:
+    """Return which file is at a path, or has a descriptor; None if there is none."""
     try:
         status = os.stat(path)
     except (FileNotFoundError, NotADirectoryError):

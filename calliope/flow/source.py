@@ -21,7 +21,14 @@ from calliope.flow.operators import (
     windows,
 )
 from calliope.flow.operators.buffering import Overflow
-from calliope.flow.operators.origins import AsyncIterableInlet, FailedInlet, ForeignInlet, IterableInlet, UnfoldInlet
+from calliope.flow.operators.origins import (
+    AsyncIterableInlet,
+    FailedInlet,
+    ForeignInlet,
+    IterableInlet,
+    UnfoldInlet,
+    iterating,
+)
 from calliope.flow.operators.queues import Queue, QueueInlet
 from calliope.flow.operators.retrying import Backoff
 from calliope.flow.operators.stages import Pipe, Recipe, StreamResult, only_once
@@ -109,7 +116,7 @@ class Source(Recipe[T_co]):
         An iterator or a generator supports only one run. A generator is closed when the run ends.
         """
         check_iterable("elements", elements)
-        return Source(lambda: IterableInlet(elements))
+        return Source(iterating(IterableInlet, elements))
 
     @staticmethod
     def from_async(elements: AsyncIterable[T]) -> "Source[T]":
@@ -118,7 +125,9 @@ class Source(Recipe[T_co]):
         An async generator supports only one run. It is closed when the run ends, also by an error or a cancellation.
         """
         check_async_iterable("elements", elements)
-        return Source(lambda: AsyncIterableInlet(elements))
+        if isinstance(elements, Source):
+            return Source(elements.open)
+        return Source(iterating(AsyncIterableInlet, elements))
 
     @staticmethod
     def from_inlet(open: Callable[[], Inlet[T]]) -> "Source[T]":  # noqa: A002 - the verb of the domain
@@ -137,7 +146,8 @@ class Source(Recipe[T_co]):
 
         Args:
             function: returns a source, an iterable or an async iterable; it may be asynchronous. For example, it can
-                load a saved position, and return the events after it.
+                load a saved position, and return the events after it. It must create its whole input: `retry` cannot
+                see a used iterator inside a new generator, and would lose elements.
         """
         check_callable("function", function)
         return Source(lambda: sequences.DeferInlet(function))
@@ -411,7 +421,7 @@ class Source(Recipe[T_co]):
         groups one after another (`flat_map`, nested loops), if `parallelism` is below the number of keys, or if you
         skip a group. So filter the elements, not the groups.
 
-        When a group's consumer stops early, the rest of its elements are dropped. When it fails, the run fails at once.
+        When a group's consumer stops early, the rest of its elements are dropped. If it raises, the run ends at once.
 
         Args:
             key: returns the key of an element.

@@ -14,7 +14,7 @@ from calliope.flow.errors import StreamClosedError
 
 T = TypeVar("T")
 
-_ONE_RUN = "an iterator or a generator supports only one run"
+ONE_RUN = "an iterator or a generator supports only one run"
 
 _REMEMBERED = 4096
 """How many iterators of one attempt are noted. A `flat_map` can read any number; the last ones to close matter."""
@@ -44,19 +44,22 @@ class UsedIterators:
         self._current: OrderedDict[int, _Use] = OrderedDict()
         self._earlier: dict[int, _Use] = {}
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether an attempt has failed, here or in a `retry` downstream."""
+        return self._has_failed or (self._outer is not None and self._outer.has_failed)
+
     def begin(self, iterator: object) -> bool:
         """Check an iterator before it is read, and return whether it continues after an error of its own.
 
         Raises:
             InputGoneError: an earlier attempt has read it, and may not have emitted all that it read.
         """
-        if self._has_failed and _is_closed_generator(iterator):  # closing an attempt also closes unread generators
-            raise InputGoneError(_ONE_RUN)
         use = self._earlier.get(id(iterator))
         if use is None or use.iterator() is not iterator:
             return self._outer is not None and self._outer.begin(iterator)
         if use.error is None:
-            raise InputGoneError(_ONE_RUN)
+            raise InputGoneError(ONE_RUN)
         return True
 
     def end(self, iterator: object, error: Exception | None = None) -> None:
@@ -114,15 +117,11 @@ class RetriedIterator:
     def _check_end(self) -> None:
         # A generator ends with its error, and so does an iterator around one. Only an element shows that it goes on.
         if self._must_continue:
-            raise InputGoneError(_ONE_RUN)
+            raise InputGoneError(ONE_RUN)
 
     def close(self) -> None:
         """Note the iterator as used."""
         self._used.end(self._iterator, self._error if self._keeps_elements else None)
-
-
-def _is_closed_generator(iterator: object) -> bool:
-    return getattr(iterator, "gi_frame", True) is None or getattr(iterator, "ag_frame", True) is None
 
 
 def _reference(iterator: object) -> Callable[[], object]:

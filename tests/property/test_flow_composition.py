@@ -11,7 +11,17 @@ from hypothesis import strategies as st
 from calliope.flow import EmptyStreamError, Sink, Source
 from calliope.flow.clock import settle
 from tests.integration.lines.virtual_sockets import in_virtual_time
-from tests.property.flow_parts import DROPPING, ENDING_EARLY, NO_PAUSE, ORIGINS, RUNS, STAGES, WANTING_ALL, groups
+from tests.property.flow_parts import (
+    DROPPING,
+    ENDING_EARLY,
+    NO_PAUSE,
+    ORIGINS,
+    RUNS,
+    STAGES,
+    WANTING_ALL,
+    collected,
+    groups,
+)
 from tests.unit.flow.probes import Probe
 
 many = settings(max_examples=1000 if os.environ.get("FULL") else 150, deadline=None)
@@ -77,6 +87,9 @@ def test_a_pipeline_ends_with_all_elements_however_it_is_consumed(backend, origi
 PLACES = {
     "in a function": lambda source, fail: source.map(fail),
     "in a call": lambda source, fail: source.map_async(lambda number: Source.of(number).map(fail).run_first(), 3),
+    "between groups": lambda source, fail: (
+        groups(source, 2).on_each(lambda group: fail(group.key)).map_async(collected, 9).flat_map(list)
+    ),
     "in a group": lambda source, fail: (
         groups(source, 2).map_async(lambda group: group.elements.map(fail).run_collect(), 9).flat_map(list)
     ),

@@ -11,14 +11,15 @@ from collections.abc import (
     Sequence,
 )
 from inspect import isawaitable
-from itertools import chain, islice
+from itertools import chain, count, islice
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any, Generic, Never, TypeVar
 
 from calliope.flow.demand import Demand, Supplier
-from calliope.flow.inlet import CHUNK, Inlet
+from calliope.flow.inlet import CHUNK, Inlet, Open
 from calliope.flow.operators.pace import give_way
 from calliope.flow.running.close_on_break import foreign
-from calliope.flow.used_iterators import RetriedIterator
+from calliope.flow.used_iterators import ONE_RUN, InputGoneError, RetriedIterator
 
 T = TypeVar("T")
 S = TypeVar("S")
@@ -119,6 +120,29 @@ class AsyncIterableInlet(Supplier[T]):
         iterator = self._iterable if self._iterator is None else self._iterator
         if isinstance(iterator, AsyncGenerator) or (iterator is not self._iterable and hasattr(iterator, "aclose")):
             await foreign(iterator.aclose)
+
+
+class _ReopenedGenerator(Supplier[T]):
+    """A later run of a generator. An attempt closes a generator even if it has not read it, and so not noted it."""
+
+    def __init__(self, inlet: IterableInlet[T] | AsyncIterableInlet[T]) -> None:
+        self._inlet = inlet
+
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
+        if demand.iterators is not None and demand.iterators.has_failed:
+            raise InputGoneError(ONE_RUN)
+        return await self._inlet.supply(limit, demand)
+
+    async def aclose(self) -> None:
+        await self._inlet.aclose()
+
+
+def iterating(kind: type[IterableInlet[Any]] | type[AsyncIterableInlet[Any]], elements: Any) -> Open:
+    """Make the recipe of `Source.from_iterable` or `Source.from_async`."""
+    if type(elements) not in (GeneratorType, AsyncGeneratorType):
+        return lambda: kind(elements)
+    runs = count()
+    return lambda: _ReopenedGenerator(kind(elements)) if next(runs) else kind(elements)
 
 
 class ForeignInlet(Generic[T]):

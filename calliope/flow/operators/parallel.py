@@ -9,6 +9,7 @@ import anyio
 
 from calliope.flow.arguments import check_callable, check_count
 from calliope.flow.demand import ALL, Demand, Supplier
+from calliope.flow.errors import StreamClosedError
 from calliope.flow.inlet import EVERYTHING, Inlet, Stage
 from calliope.flow.operators.retrying import RetryPolicy
 from calliope.flow.operators.stages import attaching
@@ -89,7 +90,12 @@ class ParallelInlet(Supplier[U], Generic[T, U]):
             self._demand, self._upstream_demand = demand, demand._replace(on_group_run=self._start_all_groups)
         # Behind a filter, an open-ended demand may stay small for long. Running ahead at most doubles the work.
         self._wanted = max(demand.total, self._emitted) if demand.is_open_ended else demand.total
-        return await offered(self._signal, self._offer, limit)
+        try:
+            return await offered(self._signal, self._offer, limit)
+        except StreamClosedError:
+            if not self._reads_groups or self._pump.error is None:
+                raise
+        raise self._pump.error  # a stage after `group_by` has failed, and that has closed the groups
 
     def _offer(self, limit: int) -> Sequence[U] | None:
         results = self._results(limit)

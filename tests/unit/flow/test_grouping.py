@@ -125,3 +125,9 @@ async def test_the_key_of_an_element_is_computed_once() -> None:
 
     await Source.from_iterable(range(20)).group_by(key, buffer=1).map_async(collected, 2).run_drain()
     assert computed == list(range(20))
+
+
+async def test_the_error_of_a_stage_after_group_by_arrives_as_itself() -> None:
+    groups = Source.from_iterable(range(99)).group_by(lambda x: x % 3, buffer=1).on_each(lambda g: 1 / (g.key - 2))
+    with pytest.raises(ZeroDivisionError):
+        await groups.map_async_unordered(collected, 3).run_drain()

@@ -144,7 +144,10 @@ def failing_generator():
 GONE = {
     "a generator that has failed": lambda: Source.from_iterable(failing_generator()),
     "an iterator around it": lambda: Source.from_iterable(enumerate(failing_generator())),
-    "an unread generator": lambda: Source.of(0).map(failing_at(0)).merge(Source.from_iterable(n for n in "ab")),
+    "an unread generator": lambda: Source.from_iterable(n for n in "ab").broadcast(
+        Flow().scan("", max).map(failing_at(""))
+    ),
+    "a source around it": lambda: Source.from_async(Source.from_iterable(failing_generator())),
     "a later error comes first": lambda: Source.from_iterable(Reconnecting()).buffer(9).map(failing_at(0)),
     "groups hold elements": lambda: (
         Source.from_iterable(Reconnecting()).group_by(bool).map_async(lambda group: group.elements.run_collect(), 2)

@@ -10,6 +10,10 @@ async def length(text: str) -> int:
     return len(text)
 
 
+async def add(total: int, number: int) -> int:
+    return total + number
+
+
 async def agen() -> AsyncIterator[int]:
     yield 1
 
@@ -59,3 +63,7 @@ async def main() -> None:
         assert_type(await run.result(), list[int])
     async for x in numbers:
         assert_type(x, int)
+    assert_type(await numbers.run_fold(0, add), int)
+    assert_type(numbers.scan(0, add), Source[int])
+    assert_type(numbers.flat_map_merge(range, 2), Source[int])
+    assert_type(Source.defer(agen), Source[int])

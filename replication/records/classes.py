@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable, Iterator
 from enum import Enum
 from functools import lru_cache
+from numbers import Number
 from types import CodeType, FunctionType, NoneType, UnionType
 from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
@@ -176,14 +177,14 @@ def description(kind: type) -> str:
     """Return a text that changes with the types, defaults and validators of a class, and of the classes in it."""
     lines = []
     for part in within(kind):
-        lines.append(_text(part))
+        lines.append(_with_constants(part))
         if isinstance(part, type) and issubclass(part, Enum):
             lines += map(repr, part)
         elif isinstance(part, type) and (fields := declared_in(part)):
             lines += [_text(each) for field in fields for each in field]
-            lines += [_text(getattr(each, "validator", None)) for each in getattr(part, "__attrs_attrs__", ())]
+            lines += [_with_constants(each.validator) for each in getattr(part, "__attrs_attrs__", ())]
             lines.append(_text(getattr(part, "model_config", None)))
-            lines += map(_text, _validators_of(part))
+            lines += map(_with_constants, _validators_of(part))
     # A script is `__main__` when it runs, and has another name when it is imported.
     modules = sorted({part.__module__ for part in within(kind) if isinstance(part, type)}, reverse=True)
     return re.sub(rf"{_ADDRESS}|\b({'|'.join(map(re.escape, modules))})\.", "", "\n".join(lines))
@@ -197,6 +198,30 @@ def _validators_of(kind: type) -> list[FunctionType]:
     bases = [base for base in kind.__mro__ if not base.__module__.startswith(("pydantic.", "typing"))]
     found = (getattr(each, "__func__", each) for base in bases for name, each in vars(base).items() if name in names)
     return [each for each in found if isinstance(each, FunctionType)]
+
+
+def _with_constants(part: Any) -> str:
+    """Return the text of a part and, for a validator, of the constants of its module that it names.
+
+    Other globals can differ between the workers of one program, which could then never share an index.
+    """
+    function = getattr(part, "func", part)
+    if not isinstance(function, FunctionType):
+        return _text(part)
+    values = [function.__globals__.get(name) for name in _names_in(function.__code__) if name.isupper()]
+    return " ".join(map(_text, [part, *filter(_is_plain, values)]))
+
+
+def _names_in(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from _names_in(inner)
+
+
+def _is_plain(value: Any) -> bool:
+    items = value if isinstance(value, tuple | list | set | frozenset) else [value]
+    return all(isinstance(each, str | Number | re.Pattern) for each in items)
 
 
 def _text(part: Any) -> str:

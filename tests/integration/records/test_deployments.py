@@ -2,7 +2,7 @@
 
 import tempfile
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -67,6 +67,21 @@ async def test_a_new_worker_finds_what_its_own_class_reads(nodes):
         assert not own_indexes()
         await check_new_worker(nodes[1].records)
     assert not own_indexes()
+
+
+@pytest.mark.parametrize(("name", "value"), [("CENTS_MAX", 5), ("CURRENCIES", {"EUR"}), ("process_id", 2)])
+async def test_the_constants_of_a_validator_belong_to_its_class(nodes, name, value):
+    def price_class(module):
+        exec("def check(it): assert it.cents <= CENTS_MAX and any(c in CURRENCIES for c in it.to), process_id", module)
+        return make_dataclass("Price", [("cents", int), ("to", set[str])], namespace={"__post_init__": module["check"]})
+
+    module = {"CENTS_MAX": 50, "CURRENCIES": {"EUR", "CHF"}, "process_id": 1}
+    async with nodes[0].running(), nodes[1].running():
+        await nodes[0].records.collection("prices", price_class(module | {name: value}))
+        new = await nodes[1].records.collection("prices", price := price_class(module))
+        await new.insert(price(20, {"CHF"}), id="tea")
+        assert await new.find() == {"tea": price(20, {"CHF"})}
+        assert bool(own_indexes()) == (name != "process_id")
 
 
 async def test_a_watch_goes_on_when_its_worker_takes_over_and_the_copy_is_deleted(nodes, monkeypatch):

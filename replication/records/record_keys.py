@@ -3,6 +3,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import aclosing
+from copy import copy
 from typing import Generic, NamedTuple, TypeVar
 
 from calliope.errors import shortened
@@ -111,15 +112,44 @@ class Draft(Generic[T]):
     def __init__(self, shown: Shown[T], id: str, record: T, change: Callable[[T], Change]) -> None:
         self.record = record
         self._shown, self._id, self._change = shown, id, change
+        self._is_lent = False
+        self._replaced: list[tuple[T, Plain]] = []  # even a frozen record can have a list that its holder changes
+
+    def lend(self) -> T:
+        """Return the record to a caller that may change it in place."""
+        self._is_lent = True
+        return self.record
 
     def replace(self, record: T, was: T) -> None:
         """Make the changes that lead from `was` to `record`."""
         shape = self._shown.shape
+        if self._is_lent and not self._is_frozen():  # later changes of that object would be lost
+            raise ValueError(
+                f"this transaction edits {shortened(self._id)} already; change the object that edit returned"
+            )
         new, old = (shape.identified(self._id, shape.canonical(each)) for each in (record, was))
         self._shown.check(record, was, old)
-        self.record = shape.made_from(form.rebased(shape.fields, old, new, shape.checked(self.record)))
+        earlier, plain = self.record, shape.checked(self.record)
+        self.record = shape.made_from(form.rebased(shape.fields, old, new, plain))
+        if self._is_lent:
+            self._replaced.append((earlier, plain))
+            self._is_lent = False
         self._shown.note(record, form.to_json(new))
 
     def change(self) -> Change:
         """Check the record, and return the change that stores it."""
+        if any(self._shown.shape.checked(earlier) != plain for earlier, plain in self._replaced):
+            raise ValueError(
+                f"{shortened(self._id)} was changed in an object from before its replace; nothing was written."
+                " Call edit again after replace"
+            )
         return self._change(self.record)
+
+    def _is_frozen(self) -> bool:
+        trial = copy(self.record)
+        try:
+            for field in self._shown.shape.fields:
+                setattr(trial, field.name, getattr(trial, field.name))
+        except (AttributeError, ValueError):  # pydantic raises the second
+            return True
+        return False

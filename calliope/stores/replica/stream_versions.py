@@ -81,6 +81,10 @@ class StreamVersions:
         observed.pop(change.writer, None)
         return msgspec.structs.replace(change, observed=observed)
 
+    def token_of(self, writer: str) -> bytes:
+        """Return the token of a writer's last event. A change that is noted with it fences off no handle."""
+        return self.writers[writer].token if writer in self.writers else NOBODY
+
     def _earlier(self, replica_id: str) -> dict[str, int]:
         """Return what a replica had written and observed under all its writer names, one for each log."""
         observed: dict[str, int] = {}

@@ -11,7 +11,7 @@ from replication.records import Collection, Records
 from replication.spaces import Hub, Space
 from replication.transports.memory import MemoryNetwork
 from tests import nats, postgres
-from tests.unit.replication.records.devices import Inspection, Part
+from tests.unit.replication.records.devices import Inspection, Part, Visited, visit, visits_in
 from tests.unit.replication.records.test_ids import ODD_IDS
 
 pytestmark = pytest.mark.slow
@@ -100,3 +100,24 @@ def test_synchronous_devices_sync_with_a_hub_that_queries_each_space(tmp_path):
                 assert bridge.call(things.unsynced) == set()
             with bridge.entered(hub.space(name)) as space:
                 assert bridge.call(space.state.find) == {record_id: record}
+
+
+@pytest.mark.anyio
+async def test_events_of_transactions_and_of_a_handle_share_a_stream_over_restarts(url, tmp_path):
+    for run in "12":
+        async with (
+            Node.open(url, replica_id="anna", offline=True) as node,
+            Records.open(node, tmp_path / "index.db") as records,
+        ):
+            things, stream = await records.collection("things", Inspection), visits_in(node.journal)
+            async with records.transaction() as change:
+                await change.persist(stream, [Visited("a"), Visited("b")])
+                await change.persist(visits_in(node.journal, f"other-{run}"), Visited("x"))
+                await change.persist(visits_in(node.journal), Visited("c"))
+            await stream.persist(Visited("d"))
+            await visit(records, things, visits_in(node.journal), "e")  # a repetition in the second run
+            await stream.persist(Visited("f"))
+            stored = await stream.records().run_collect()
+            assert [*await things.find()] == ["e"]
+    assert "".join(each.data.site for each in stored) == "abcdefabcdf"
+    assert [sum(each.version.values()) for each in stored] == [*range(1, 12)]

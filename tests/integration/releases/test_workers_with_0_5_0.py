@@ -7,9 +7,11 @@ from subprocess import PIPE, Popen
 
 import pytest
 
+from calliope import Journal
 from replication.asgi import SharedNode
 from tests.integration.records.test_deployments import check_new_worker
 from tests.integration.releases.driver import PATIENCE_SECONDS
+from tests.unit.replication.records.devices import DictTable, Inspection, visit, visits_in
 
 pytestmark = pytest.mark.soak
 
@@ -33,13 +35,22 @@ asyncio.run(main())
 
 
 @pytest.mark.releases("0.5.0")
-def test_a_new_worker_finds_what_its_own_class_reads(old, tmp_path):
+def test_a_new_worker_finds_what_its_own_class_reads_and_learns_what_the_old_one_lacks(old, tmp_path, caplog):
+
     async def new_worker():
         shared = SharedNode(tmp_path / "shop.db", replica_id="web", index=tmp_path / "index")
         async with asyncio.timeout(PATIENCE_SECONDS), shared.running():
             await check_new_worker(shared.records)
+            things = await shared.records.collection("things", Inspection)
+            async with Journal.open(tmp_path / "shop.db") as journal, things.mirror(DictTable()) as mirror:
+                with pytest.raises(ValueError, match=r"has Calliope 0\.5\.0.*nothing was written"):
+                    await visit(shared.records, things, visits_in(journal), "mill")
+                assert (await things.get("mill"), await journal.head()) == (None, 0)
+                with pytest.raises(ValueError, match="does not know the call 'mirror'; restart all workers"):
+                    await mirror.catch_up()
 
     environment = os.environ | {"PYTHONPATH": str(old)}
     with Popen([sys.executable, "-P", "-c", WORKER], cwd=tmp_path, env=environment, stdin=PIPE, stdout=PIPE) as worker:
         assert worker.stdout.readline()
         asyncio.run(new_worker())
+    assert "the mirror of things to DictTable writes nothing yet" in caplog.text

@@ -61,6 +61,7 @@ class Write:
         assigned: values by their places; None removes an entry. That of "part" has the fields that were ever stored.
         added, removed: pairs of a field and an element, item or character.
         orders: the lists and texts as the writer left them.
+        event: what its transaction has persisted, if anything.
     """
 
     kind: str
@@ -76,6 +77,7 @@ class Write:
     counted: int = 0
     may_be_lost: bool = False
     is_chosen: bool = False
+    event: str = ""
 
     def is_in(self, entries: VersionVector) -> bool:
         return entries[self.log_id] >= self.number

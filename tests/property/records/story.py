@@ -21,6 +21,7 @@ from replication.records.sql import index
 from replication.transports.memory import MemoryNetwork
 from tests.property.records.model import New, Old, Write, histories
 from tests.simulation.node_stories import NAMES, Machine, Story, VirtualLoop, copy_of, run
+from tests.unit.replication.records.devices import DictTable, Visited, visits_in
 
 EPISODES = 3
 STEPS = 30
@@ -40,7 +41,7 @@ FILTERS = {
 
 
 class Device(Machine):
-    """A machine with an index, a version of the class, and a live query."""
+    """A machine with an index, a version of the class, a live query, and a mirrored table."""
 
     def __init__(self, name: str, story: "RecordStory", kind: type) -> None:
         super().__init__(name, story, MemoryStore())
@@ -48,6 +49,8 @@ class Device(Machine):
         self.folder.mkdir()
         self.indexes: list[dict[Path, bytes]] = [{}]
         self.once_held = VersionVector()
+        self.table = DictTable()
+        self.tables: list[dict[str, Any]] = [{}]
 
     async def start(self) -> None:
         if self.node is None:
@@ -57,13 +60,13 @@ class Device(Machine):
     async def stop(self, *, cleanly: bool = False) -> None:
         """Stop. After a kill, the journal and the index are as they were at its moment."""
         if self.node is not None:
-            store, files = copy_of(self.store), self.index()
+            store, files, rows = copy_of(self.store), self.index(), {**self.table.rows}
             self._watching.cancel()
             await self._has_closed.wait()
             await super().stop(cleanly=cleanly)
             self.once_held = self.once_held.merge(self.store.vector)
             if not cleanly:
-                self.store = store
+                self.store, self.table.rows = store, rows
                 self.put_index(files)
 
     def index(self) -> dict[Path, bytes]:
@@ -79,10 +82,11 @@ class Device(Machine):
         self._has_closed = anyio.Event()
         async with Records.open(self.node, self.folder / "index.db") as self.records:
             self.things = await self.records.collection("things", self.kind, indexes=[("visits",)])
-            with anyio.CancelScope() as self._watching:
-                task_status.started()
-                async for self.watched in self.things.watch():  # noqa: B020 - the story reads the last one
-                    pass
+            async with self.things.mirror(self.table) as self.mirror:
+                with anyio.CancelScope() as self._watching:
+                    task_status.started()
+                    async for self.watched in self.things.watch():  # noqa: B020 - the story reads the last one
+                        pass
         self._has_closed.set()
 
 
@@ -113,7 +117,7 @@ class RecordStory(Story):
 
     def _observe_writes(self, patch: pytest.MonkeyPatch) -> None:
         """Tell the model of interrupted transactions, and of swept edits, which no longer merge into an insertion."""
-        update, append = Replicator.update, MemoryStore.append_operations
+        update, append, append_mixed = Replicator.update, MemoryStore.append_operations, MemoryStore.append_mixed
 
         async def sweep(replicator, key, kind, function):
             def observed(value):
@@ -125,7 +129,14 @@ class RecordStory(Story):
             return await update(replicator, key, kind, observed)
 
         async def numbered(store, changes):
-            log_id, number = await append(store, changes)
+            return note(changes, *await append(store, changes))
+
+        async def numbered_mixed(store, log_id, changes, appends):
+            log_id, number = await append_mixed(store, log_id, changes, appends)
+            note(changes, log_id, number - 1)
+            return log_id, number
+
+        def note(changes, log_id, number):
             own = [write for write in self._unnumbered if write.log_id == log_id]
             if {write.record_id for write in own} & {change.stream_id.partition("/")[2] for change in changes}:
                 self.writes += [replace(write, number=number, may_be_lost=True) for write in own]
@@ -134,6 +145,7 @@ class RecordStory(Story):
 
         patch.setattr(Replicator, "update", sweep)
         patch.setattr(MemoryStore, "append_operations", numbered)
+        patch.setattr(MemoryStore, "append_mixed", numbered_mixed)
 
     async def tell(self) -> None:
         weights = {self.insert: 2, self.edit: 12, self.edit_slowly: 2, self.submit_form: 2, self.delete: 1}
@@ -195,12 +207,16 @@ class RecordStory(Story):
                 task_status.started()
 
         await self._rest()
+        known = len(self.writes)
         async with anyio.create_task_group() as tasks:
             await tasks.start(transact)
             for _ in range(self.random.randrange(6)):
                 await checkpoint()
             tasks.cancel_scope.cancel()
         await device.stop()
+        for write in self.writes[known:]:
+            if write.event and write.is_in(device.store.vector):
+                assert _events([write], device.store.vector), "a kill has left records without their event"
         self._unnumbered = [write for write in self._unnumbered if write.writer != device.name]
 
     async def stay_away(self, device: Device, *_: object) -> None:
@@ -213,7 +229,7 @@ class RecordStory(Story):
                     await step(other)
 
     async def _fill(self, change, device: Device) -> list[Write]:
-        """Insert, edit or delete three records in a transaction."""
+        """Insert, edit or delete three records in a transaction, which mostly has an event."""
         shown, writes = self._shown(device), []
         for each in self.random.sample(sorted({"", *CHOSEN_IDS, *[*shown][:3]}), 3):
             kind = self.random.choice(["edit", "edit", "edit", "delete", "insert"]) if each in shown else "insert"
@@ -225,6 +241,9 @@ class RecordStory(Story):
             if kind == "insert":
                 write.is_chosen = bool(each)
                 write.record_id = await change.insert(device.things, self._new(write, device), id=each or None)
+        if (token := next(self.tokens)) % 3:
+            writes[0].event = str(token)
+            await change.persist(visits_in(device.node.journal, replica_id=device.name), Visited(str(token)))
         return writes
 
     def _new(self, write: Write, device: Device) -> Any:
@@ -274,6 +293,8 @@ class RecordStory(Story):
             await device.records.sync(timeout=8)
             others = [other.store.vector for other in self.machines if other is not device]
             assert self._lacking(device, others) == set(), "sync has returned too early"
+            own = [write for write in self.writes if write.writer == device.name]
+            assert {*_events(own, device.store.vector)} <= {*_events(own, reduce(VersionVector.merge, others))}
 
     async def compact(self, device: Device, *_: object) -> None:
         await device.node.replicator.checkpoint()
@@ -283,6 +304,7 @@ class RecordStory(Story):
     async def back_up(self, device: Device, *_: object) -> None:
         device.backups.append(copy_of(device.store))
         device.indexes.append(device.index())
+        device.tables.append({**device.table.rows})
 
     async def restore(self, device: Device, *_: object) -> None:
         await super().restore(device, "")
@@ -297,6 +319,7 @@ class RecordStory(Story):
     async def restore_index(self, device: Device, *_: object) -> None:
         await device.stop()
         device.put_index(self.random.choice(device.indexes))
+        device.table.rows = {**device.tables[len(device.tables) // 2]}
 
     async def change_class(self, device: Device, *_: object) -> None:
         await device.stop(cleanly=True)
@@ -308,6 +331,10 @@ class RecordStory(Story):
         things, expected = device.things, self._shown(device)
         found = await things.find()
         assert [*found] == [*expected], "the ids are not those of the model"
+        await device.mirror.catch_up()
+        assert device.table.records == found, "the mirrored table differs"
+        events = await visits_in(device.node.journal).query().run_collect()
+        assert sorted(each.site for each in events) == _events(self.writes, device.store.vector)
         for each, history in expected.items():
             record = history.record(device.kind)
             assert _sorted(found[each]) == record, f"{each} is {found[each]}, and in the model {record}"
@@ -339,6 +366,7 @@ class RecordStory(Story):
         assert [write for write in self.writes if not (write.is_in(held) or write.may_be_lost)] == []
         for device in self.machines:
             watched = device.watched
+            assert device.table.records == watched, "the mirror has not followed by itself"
             assert await self.query(device) == watched
             assert await device.things.unsynced() == set()
             shown.append({each: (record.steps, record.notes) for each, record in watched.items()})
@@ -366,6 +394,7 @@ class RecordStory(Story):
         write.log_id = device.store.log_id
         write.number = before[write.log_id] + 1
         assert write.is_in(device.store.vector)
+        assert not write.event or _events([write], device.store.vector)
         self.writes.append(write)
         self.told.append(f"  {write}")
 
@@ -402,6 +431,11 @@ class RecordStory(Story):
                 case _:
                     setattr(record, name, token)
                     write.assigned["site" if name == "place" else name] = token
+
+
+def _events(writes: list[Write], held: VersionVector) -> list[str]:
+    """Return the events in some entries. Each is in the entry after that of its records."""
+    return sorted(write.event for write in writes if write.event and held[write.log_id] > write.number)
 
 
 def _sorted(record: Any) -> Any:

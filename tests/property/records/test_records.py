@@ -6,9 +6,11 @@ import pytest
 
 from replication.keys.following import key_changes, mirror
 from replication.keys.watching import Watches
+from replication.keys.writes.commit_batch import CommitBatch
 from replication.operation import unsynced
 from replication.operation.confirmations import Confirmations
 from replication.records import form
+from replication.records.local.table_copy import TableCopy
 from replication.records.unknown import Origin
 from tests.property.records.story import tell
 from tests.scale import FULL, scaled
@@ -47,6 +49,10 @@ async def no_keys(*_):
     return set()
 
 
+async def no_stamps(*_):
+    return {}
+
+
 BUGS = {
     "a bookmark hides later changes": (mirror, "changed_since", no_keys),
     "an edit brings a deleted record back": (form, "_write_part", write_with_the_mark),
@@ -55,6 +61,8 @@ BUGS = {
     "the index misses snapshots": (Watches, "notify", notify_only_of_entries),
     "all that is written counts as confirmed": (Confirmations, "confirmed", lambda self: self._store.vector),
     "what is compacted counts as confirmed": (unsynced, "_stored_keys", no_keys),
+    "a transaction drops its events": (CommitBatch, "add_events", lambda *_: None),
+    "a start overlooks the rows of a table": (TableCopy, "stamps", no_stamps),
 }
 
 

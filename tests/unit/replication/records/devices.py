@@ -7,6 +7,9 @@ from datetime import date
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 
+import anyio
+
+from calliope import Journal, ReplicatedEventStream
 from crdts import PNCounter, Text
 from replication import Node, Settings
 from replication.records import Collection, Records
@@ -85,3 +88,56 @@ async def pair(folder: Path, of_anna: type = Inspection, of_ben: type | None = N
             records = await stack.enter_async_context(Records.open(node, folder / f"{name}.db"))
             devices.append(Device(node, records, await records.collection("things", kind)))
         yield Pair(network, *devices)
+
+
+@dataclass
+class Visited:
+    site: str
+
+
+def visits_in(journal: Journal, stream_id: str = "visits", **options: Any) -> ReplicatedEventStream[Visited]:
+    return journal.replicated_event_stream(stream_id, Visited, **{"replica_id": "anna"} | options)
+
+
+async def visit(records: Records, things: Collection[Any], stream: ReplicatedEventStream[Visited], site: str) -> None:
+    async with records.transaction(request_id=site) as change:
+        await change.persist(stream, Visited(site))
+        await change.insert(things, Inspection(site), id=site)
+
+
+@dataclass
+class DictTable:
+    """A table for a mirror. It can refuse one value, or be unavailable."""
+
+    rows: dict[str, tuple[Any, bytes | None]] = field(default_factory=dict)
+    written: list[str] = field(default_factory=list)
+    refused: object = ()
+    is_down: bool = False
+
+    @property
+    def records(self) -> dict[str, Any]:
+        return {key: record for key, (record, _) in self.rows.items()}
+
+    async def until(self, records: dict[str, Any]) -> None:
+        with anyio.fail_after(60):
+            while self.records != records:  # noqa: ASYNC110 - a plain table
+                await anyio.sleep(0.01)
+
+    async def stamps(self, after, through):
+        await self._connect()
+        return {key: stamp for key, (_, stamp) in self.rows.items() if after < key <= (through or key)}
+
+    async def write(self, rows):
+        await self._connect()
+        if any(record == self.refused for _, record, _ in rows):
+            raise ValueError("too bad")
+        for key, record, stamp in rows:
+            self.written.append(key)
+            self.rows[key] = record, stamp
+            if record is None:
+                del self.rows[key]
+
+    async def _connect(self) -> None:
+        await anyio.lowlevel.checkpoint()
+        if self.is_down:
+            raise ConnectionError("the database is down")

@@ -1,9 +1,12 @@
 """A transaction stores all of its changes or none, in one log entry, and once for each request id."""
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from unittest.mock import AsyncMock
 
 import anyio
+import attrs
+import msgspec
+import pydantic
 import pytest
 
 from calliope import StorageFullError
@@ -182,3 +185,42 @@ async def test_a_call_that_outlives_its_block_is_refused_and_blocks_no_record(ti
         tasks.start_soon(late)
         await anyio.wait_all_tasks_blocked()
     assert after(await sell(till, timeout=0)) == await till.things.find()
+
+
+@dataclass(frozen=True)
+class Numbers:
+    last: int
+    void: list[int]
+
+
+@attrs.frozen
+class AttrsNumbers:
+    last: int
+    void: list[int]
+
+
+class StructNumbers(msgspec.Struct, frozen=True):
+    last: int
+    void: list[int]
+
+
+class ModelNumbers(pydantic.BaseModel, frozen=True):
+    last: int
+    void: list[int]
+
+
+@pytest.mark.parametrize("kind", [Numbers, AttrsNumbers, StructNumbers, ModelNumbers])
+async def test_a_frozen_record_can_be_changed_twice(device, kind):
+    async def draw_two(void):
+        async with device.records.transaction() as change:
+            for _ in range(2):
+                was = await change.edit(numbers, "till")
+                await change.replace(numbers, "till", kind(last=was.last + 1, void=was.void), was=was)
+            was.void.extend(void)
+
+    numbers = await device.records.collection("numbers", kind)
+    await numbers.insert(kind(last=0, void=[]), id="till")
+    await draw_two([])
+    with pytest.raises(ValueError, match="Call edit again"):
+        await draw_two([1])
+    assert await numbers.get("till") == kind(last=2, void=[])

@@ -109,6 +109,7 @@ nav:
       - programs/whole-service.md
       - programs/web-service.md
       - programs/shared-node.md
+      - programs/records-on-the-server.md
       - programs/documents.md
       - programs/synchronous-code.md
       - programs/django.md

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import anyio
 
+from examples.point_of_sale.books import keep_books
 from examples.point_of_sale.shop import CATALOGUE, SPACE, Shop
 from examples.point_of_sale.till import opened_till, show_status
 from replication import Node
@@ -33,7 +34,7 @@ async def serve_customers(node: Node, shop: Shop, hub: str) -> None:
     """Sell for ever. The till on the terrace loses its network for five of every ten sales."""
     await node.sync()  # a new till needs the products
     for number in count(1):
-        await shop.sell(node.replica_id, random.choice(CATALOGUE).id)
+        await shop.sell(node, random.choice(CATALOGUE).id)
         await anyio.sleep(random.uniform(1, 3))
         if node.replica_id == "terrace" and number % 5 == 0:
             (node.remove_peer if node.peer_addresses else node.add_peer)(hub)
@@ -57,7 +58,7 @@ async def run_office(port: int, environment: dict[str, str]) -> int:
 
 
 async def main(folder: Path, port: int) -> int:
-    async with Hub.open(folder / "hub", listen="127.0.0.1:0") as hub, AsyncExitStack() as stack:
+    async with Hub.open(folder / "hub", listen="127.0.0.1:0", running=keep_books) as hub, AsyncExitStack() as stack:
         environment, tills = await set_up(hub, folder), []
         for name in ("counter", "terrace"):
             secret = await hub.registry.add_device(SPACE, name)
@@ -68,6 +69,9 @@ async def main(folder: Path, port: int) -> int:
                 tasks.start_soon(serve_customers, node, shop, hub.address)
             code = await run_office(port, environment)
             tasks.cancel_scope.cancel()
+        async with hub.space(SPACE) as space:
+            for till, sales in await space.state.fetch("SELECT till, count(*) FROM bookings GROUP BY till"):
+                print(f"{till}: {sales} booked on the hub")
     return code
 
 

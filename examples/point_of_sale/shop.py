@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 from typing import Annotated, Self
 
 from crdts import PNCounter
+from replication import Node
 from replication.records import Collection, Records
 
 SPACE = "shop"
@@ -25,6 +26,12 @@ class Sale:
     product: str
     cents: int
     at: datetime
+
+
+@dataclass
+class Sold:
+    sale_id: str
+    cents: int
 
 
 CATALOGUE = [
@@ -50,11 +57,14 @@ class Shop:
         products = await records.collection("products", Product, search=["name", "category", "id"])
         return cls(records, products, await records.collection("sales", Sale))
 
-    async def sell(self, till: str, product_id: str) -> None:
+    async def sell(self, node: Node, product_id: str) -> None:
+        till = node.replica_id
+        stream = node.journal.replicated_event_stream(f"till-{till}", Sold, replica_id=till)
         async with self.records.transaction() as change:
             product = await change.edit(self.products, product_id)
             product.stock -= 1
-            await change.insert(self.sales, Sale(till, product.id, product.cents, datetime.now(UTC)))
+            sale_id = await change.insert(self.sales, Sale(till, product.id, product.cents, datetime.now(UTC)))
+            await change.persist(stream, Sold(sale_id, product.cents))
 
     async def restock(self, product_id: str, request_id: str) -> None:
         async with self.records.transaction(request_id=request_id) as change:

@@ -12,6 +12,7 @@ import pytest
 from anyio.from_thread import start_blocking_portal
 
 from examples.point_of_sale.__main__ import set_up
+from examples.point_of_sale.books import keep_books
 from examples.point_of_sale.shop import SPACE
 from examples.point_of_sale.till import opened_till
 from replication.spaces import Hub
@@ -34,7 +35,7 @@ def test_the_page_follows_an_offline_till_and_outlives_the_worker_of_the_node(tm
     office = "examples.point_of_sale.office:app", f"--log-config={tmp_path / 'log.json'}"
     with (
         start_blocking_portal() as loop,
-        loop.wrap_async_context_manager(Hub.open(tmp_path / "hub", listen="127.0.0.1:0")) as hub,
+        loop.wrap_async_context_manager(Hub.open(tmp_path / "hub", listen="127.0.0.1:0", running=keep_books)) as hub,
         uvicorn(*office, workers=2, environment=loop.call(set_up, hub, tmp_path)) as server,
         loop.wrap_async_context_manager(
             opened_till(tmp_path, "terrace", loop.call(hub.registry.add_device, SPACE, "terrace"), hub.address)
@@ -44,15 +45,18 @@ def test_the_page_follows_an_offline_till_and_outlives_the_worker_of_the_node(tm
         total, names = page.locator("#total"), page.locator("#products td:first-child")
         loop.call(node.sync)
         loop.call(node.remove_peer, hub.address)
-        loop.call(shop.sell, "terrace", "101")
+        loop.call(shop.sell, node, "101")
         expect(page.get_by_role("status")).to_contain_text("Synced")
         expect(total).to_have_text("€0.00")
         loop.call(node.add_peer, hub.address)
         expect(total).to_have_text("€3.20")
 
         os.kill(int(re.search(r"process (\d+) serves", server.log)[1]), signal.SIGKILL)
-        loop.call(shop.sell, "terrace", "201")
+        loop.call(shop.sell, node, "201")
         expect(total).to_have_text("€6.70")
+        with loop.wrap_async_context_manager(hub.space(SPACE)) as space:
+            query, booked = "SELECT till, cents FROM bookings", [("terrace", 320), ("terrace", 350)]
+            server.wait_until(lambda: loop.call(space.state.fetch, query) == booked)
         page.get_by_role("button", name="Restock Éclair").click()
         expect(page.get_by_role("row", name="Éclair")).to_contain_text("209")
         for width in (1100, 340):

@@ -3,7 +3,6 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import aclosing
-from copy import copy
 from typing import Generic, NamedTuple, TypeVar
 
 from calliope.errors import shortened
@@ -12,6 +11,7 @@ from crdts import Crdt, ORMap
 from replication.errors import MalformedStateError, UnreadableKeyError
 from replication.records import form
 from replication.records.backend import Backend, Change, Insertion, Session
+from replication.records.classes import is_frozen
 from replication.records.errors import RecordNotFoundError, UnreadableRecordError
 from replication.records.following import is_absent, stored_in
 from replication.records.form import Plain
@@ -123,7 +123,7 @@ class Draft(Generic[T]):
     def replace(self, record: T, was: T) -> None:
         """Make the changes that lead from `was` to `record`."""
         shape = self._shown.shape
-        if self._is_lent and not self._is_frozen():  # later changes of that object would be lost
+        if self._is_lent and not is_frozen(shape.kind):  # later changes of that object would be lost
             raise ValueError(
                 f"this transaction edits {shortened(self._id)} already; change the object that edit returned"
             )
@@ -144,12 +144,3 @@ class Draft(Generic[T]):
                 " Call edit again after replace"
             )
         return self._change(self.record)
-
-    def _is_frozen(self) -> bool:
-        trial = copy(self.record)
-        try:
-            for field in self._shown.shape.fields:
-                setattr(trial, field.name, getattr(trial, field.name))
-        except (AttributeError, ValueError):  # pydantic raises the second
-            return True
-        return False

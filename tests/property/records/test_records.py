@@ -75,5 +75,5 @@ def test_a_planted_bug_is_found(name, monkeypatch, folder_in_memory):
             tell(seed, folder_in_memory)
 
     monkeypatch.setattr(*BUGS[name])
-    with pytest.RaisesGroup(AssertionError, flatten_subgroups=True):
+    with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):
         tell_some()

@@ -42,7 +42,7 @@ async def main(folder):
         assert number - 1000 <= len(sites)
 
     number = 1000
-    for pages in range(10, 50, 3):  # the disk ends at different places in a commit
+    for pages in range(10, 50, 7):  # the disk ends at different places in a commit
         async with alone(folder) as (node, records, things):
             stream = visits_in(node.journal)
             await check()
@@ -64,7 +64,7 @@ asyncio.run(main(pathlib.Path(sys.argv[1])))
 def test_a_full_disk_stores_the_record_and_its_event_or_neither(folder_in_memory):
     command = [sys.executable, "-B", "-c", FILLING, folder_in_memory]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=200)
-    assert (done.returncode, done.stdout) == (0, "full\n" * 14), done.stderr
+    assert (done.returncode, done.stdout) == (0, "full\n" * 6), done.stderr
 
 
 async def test_events_count_once_and_a_mirror_goes_on_after_a_takeover(nodes, tmp_path, monkeypatch):

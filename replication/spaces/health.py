@@ -153,7 +153,7 @@ class Health:
 
         sizes, full = await anyio.to_thread.run_sync(measure)
         for name in sorted(full - self._full):
-            _log.warning("the space %s is full; delete keys in it, or raise its limit", name)
+            _log.warning("the space %s is full; delete keys or records in it, or raise its limit", name)
         self._full = full
         full_count = len(sizes) if any(map(is_disk_full, self._folders())) else len(full)
         return [

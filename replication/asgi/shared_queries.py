@@ -17,6 +17,8 @@ from replication.operation.live import Reading, live
 from replication.records.backend import Backend, Rows
 from replication.records.sql.queries import Query, Statement, quoted
 
+_DIGEST = "substr(digest, 1, 32)"  # the token of a bookmark can follow it
+
 
 class SharedQueries:
     """The queries of one worker.
@@ -58,15 +60,15 @@ class SharedQueries:
     async def if_fitting(self, statement: Statement, answer: Awaitable[Rows]) -> Rows | None:
         """Return the rows in the node's answer to a checked statement; None if they are those of other classes."""
         try:
-            (differing,), *rows = await answer
+            (differing, is_unfit), *rows = await answer
         except ValueError:  # the other class may lack a column
             if await self._differs(statement):
                 return None
-            (differing,), *rows = await self._ask(self._checked(statement))  # a takeover may have come between
+            (differing, is_unfit), *rows = await self._ask(self._checked(statement))  # a takeover may have come between
         self._note(statement, differing)
         if self._own is not None and not self._differing:
             await self.aclose()
-        return None if differing else rows
+        return None if is_unfit else rows
 
     async def look_again(self, name: str, ids: Sequence[str]) -> None:
         """See `Backend`."""
@@ -91,9 +93,9 @@ class SharedQueries:
     async def _differs(self, statement: Statement) -> bool:
         if not (names := [table.name for table, _ in self._named_in(statement)]):
             return False
-        [(differing,)] = await self._ask(about(names, self._check(statement)))
+        [(differing, is_unfit)] = await self._ask(about(names, self._check(statement)))
         self._note(statement, differing)
-        return bool(differing)
+        return bool(is_unfit)
 
     def _note(self, statement: Statement, differing: str | None) -> None:
         self._differing = (self._differing - statement.names) | {*(differing or "").lower().split()}
@@ -102,12 +104,15 @@ class SharedQueries:
         return [self._declared[name] for name in sorted(statement.names & self._declared.keys())]
 
     def _check(self, statement: Statement) -> str:
-        """Return SQL for one value: the names of the collections that the node's worker declares differently."""
-        differences = " OR ".join(
-            f"name = '{table.name}' AND substr(digest, 1, {len(table.digest)}) != x'{table.digest.hex()}'"
-            for table, _ in self._named_in(statement)
-        )
-        return f"SELECT group_concat(name, ' ') FROM _collection WHERE {differences or 0}"
+        """Return SQL for one row: the collections that differ in the node's index, and whether the statement minds.
+
+        Only a search minds other terms in the full-text index.
+        """
+        tables = [table for table, _ in self._named_in(statement)]
+        harmless = ", ".join(f"x'{table.digest_of_rows.hex()}'" for table in tables if not statement.tiers)
+        differences = " OR ".join(f"name = '{table.name}' AND {_DIGEST} != x'{table.digest.hex()}'" for table in tables)
+        columns = f"group_concat(name, ' '), max({_DIGEST} NOT IN ({harmless}))"
+        return f"SELECT {columns} FROM _collection WHERE {differences or 0}"
 
     def _checked(self, statement: Statement) -> Statement:
         return statement._replace(before=f"{self._check(statement)};{statement.before}")

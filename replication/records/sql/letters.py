@@ -16,6 +16,9 @@ _PLAIN = str.maketrans({"æ": "ae", "œ": "oe", "þ": "th"} | dict(zip("øłđð
 
 _SIGNS = re.compile(r"[^\w ]|_")
 
+_EMOJI = re.compile("[\u20e3\ufe00-\ufe0f\u2122\u2139\u24c2\u3297\u3299\U0001f201-\U0001f251]")
+"""The marks that end an emoji, and the emoji that fold to letters. Both would become a part of the next word."""
+
 
 def folded(text: str) -> str:
     """Return a text without case and accents."""
@@ -26,6 +29,7 @@ def folded(text: str) -> str:
 
 def words_in(text: str) -> str:
     """Return the folded words of a text, with spaces between them."""
+    text = text if text.isascii() else _EMOJI.sub(" ", text)
     return _SIGNS.sub(lambda sign: sign[0] if unicodedata.category(sign[0])[0] == "M" else " ", folded(text))
 
 

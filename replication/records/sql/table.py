@@ -15,6 +15,7 @@ from replication.records.sql.comparisons import Path, Token
 from replication.records.sql.likes import globs_in
 from replication.records.sql.queries import Query, quoted
 from replication.records.sql.search import Search
+from replication.records.sql.terms import TERMS_VERSION
 from replication.records.sql.times import IN_JSON, declared_kinds, rewritten_times
 
 
@@ -24,7 +25,8 @@ class Table:
     Attributes:
         name: its name.
         sql: the statements that create it.
-        digest: changes with these statements, and with the description of the class.
+        digest_of_rows: changes with these statements, and with the description of the class. Release 0.5.0 stores it.
+        digest: also changes with the terms of its full-text index.
         columns: the names of its fields, in lower case.
         dicts: those of them that are dicts.
         kinds: the kinds of times in each of them; None if the rows tell.
@@ -55,7 +57,8 @@ class Table:
         self.has_bytes = any(bytes in types_of(field.hint) for field in fields)
         self.search = Search(name, fields, searched) if searched else None
         self.sql += self.search.sql if self.search else ""
-        self.digest = sha256(f"{self.sql}{description}".encode(errors="backslashreplace")).digest()
+        self.digest_of_rows = digest = sha256(f"{self.sql}{description}".encode(errors="backslashreplace")).digest()
+        self.digest = sha256(digest + bytes([TERMS_VERSION])).digest() if self.search else digest
 
 
 def sql_for(reader: apsw.Connection, query: Query, tables: Sequence[Table]) -> tuple[str, dict[str, Any]]:

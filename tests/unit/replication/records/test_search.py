@@ -104,3 +104,44 @@ async def test_a_long_text_is_refused_and_no_word_is_dropped(things):
             await things.search(text)
         with pytest.raises(ValueError, match=reason):
             things.watch_search(text)
+
+
+@pytest.mark.parametrize("form", ["A-{}-{}-{}", "10.{}.{}.{}", "Row {} {} {}", "{}/{}_{}"])
+@pytest.mark.parametrize("field", ["site", "notes"])
+async def test_an_exactly_typed_code_comes_first(things, form, field):
+    codes = [form.format(*parts) for parts in product([1, 2, 12], repeat=3)]
+    await things.insert_many({code: Inspection(**{"site": "", field: code}) for code in codes})
+    await things.insert(Inspection("a row with the numbers 1 2 10 12"))
+
+    for code in codes:
+        assert [*await things.search(code.lower(), limit=1)] == [code]
+
+
+async def test_a_part_of_a_number_or_code_ranks_after_the_whole_and_pages_have_each_record_once(things):
+    wanted = "Tablets 25 mg coated, AB-CD"
+    others = ["Tablets 0.25 mg CD-AB", "Tablets 25,5 mg", "Tablets 2-5 mg", "Tablets 250 mg"]
+    await things.insert_many({site: Inspection(site) for site in [wanted, *others, "Tablets 2.5 mg", "Tablets 2/5 mg"]})
+
+    for text in ("25", "25 mg", "tabl 25", "tablets 25 mg"):
+        first, *rest = [each for at in range(7) for each in await things.search(text, limit=1, offset=at)]
+        assert (first, sorted(rest)) == (wanted, sorted(others))
+    assert [*await things.search("ab-cd tab")] == [wanted, others[0]]
+
+
+async def test_an_emoji_hides_no_word(things):
+    signs = ["\u26a0\ufe0f", "\u2714\ufe0e", "1\ufe0f\u20e3", "#\u20e3", "\u2139\ufe0f", "\u2122", "\U0001f21a"]
+    await things.insert_many({sign: Inspection(f"{sign}Leak{sign}hall") for sign in signs})
+
+    for text in ("leak hall", "\u2757\ufe0fleak"):
+        assert {*await things.search(text)} == {*signs}
+
+
+async def test_an_index_with_other_terms_is_rebuilt(tmp_path, monkeypatch):
+    with monkeypatch.context() as earlier:
+        earlier.setattr("replication.records.sql.table.TERMS_VERSION", 1)
+        earlier.setattr("replication.records.sql.search.terms_in", lambda _: ["other"])
+        async with alone(tmp_path, search=["site"]) as device:
+            await device.things.insert(Inspection("Mill"))
+            assert await device.things.search("other")
+    async with alone(tmp_path, search=["site"]) as device:
+        assert await device.things.search("mill")

@@ -6,7 +6,7 @@ are not text are written as JSON.
 """
 
 import csv
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any, TextIO
 
@@ -85,7 +85,7 @@ async def export_csv(
         records = ordinary
     else:
         names, count = await _names_and_count(records, columns)
-    writer = csv.writer(_CsvLines(file), delimiter=delimiter)
+    writer = csv.writer(CsvLines(file.write), delimiter=delimiter)
     writer.writerow([guarded(name, delimiter) for name in names])
     async for record in records.take(count):
         row = _row(record, columns)
@@ -105,18 +105,19 @@ async def _names_and_count(records: Source[Record], columns: Columns) -> tuple[l
     return list(names), count
 
 
-class _CsvLines:
+class CsvLines:
     """Ends lines with only a line feed.
 
     The CSV writer itself ends lines with carriage return and line feed. Otherwise, some releases of Python do not
     quote a cell that contains a carriage return.
     """
 
-    def __init__(self, file: TextIO) -> None:
-        self._file = file
+    def __init__(self, write: Callable[[str], object]) -> None:
+        self._write = write
 
     def write(self, line: str) -> None:
-        self._file.write(line.removesuffix("\r\n") + "\n")
+        """Write a line of the CSV writer."""
+        self._write(line.removesuffix("\r\n") + "\n")
 
 
 def _row(record: Record, columns: Columns) -> dict[str, Any]:

@@ -33,7 +33,7 @@ _GROUPS = {
     },
     "Move events": {
         "import": ("import_log.import_log", "Import an event log."),
-        "export": ("export_log.export_log", "Export events as an event log."),
+        "export": ("export_log.export_log", "Export events, or the records of a collection."),
         "copy": ("copy.copy", "Copy a journal into another one."),
     },
     "Keep data safe": {

@@ -1,4 +1,4 @@
-"""`calliope export`: writes the events of a journal as JSON lines, msgpack, CSV or TSV."""
+"""`calliope export`: writes the events of a journal, or a collection, as JSON lines, msgpack, CSV or TSV."""
 
 import os
 import sys
@@ -13,6 +13,7 @@ from typing import BinaryIO
 
 import anyio
 import click
+from click.core import ParameterSource
 
 from calliope.errors import CalliopeError
 from calliope.event_log import Columns, ExportError, export_csv, export_json_lines, export_msgpack, form_of
@@ -34,6 +35,8 @@ from replication.commands.journals import (
 from replication.commands.output import counted, note, progress
 from replication.commands.output.key_notes import mention_keys
 from replication.commands.output.progress import STEP
+from replication.commands.output.record_export import RecordExport
+from replication.keys.arguments import checked_key
 
 FORMS = ("jsonl", "csv", "tsv", "msgpack")
 
@@ -42,8 +45,8 @@ _NOT_WRITTEN = (".xes", ".xlsx", ".xls", ".ods", ".gz")
 lines."""
 
 _LEFT_OUT = (
-    "Not exported: {}. An export has only events. `calliope backup JOURNAL FOLDER` saves keys and records too, and"
-    " `calliope ui JOURNAL` shows them."
+    "Not exported: {}. `--collection NAME` exports records. `calliope backup JOURNAL FOLDER` saves keys and records,"
+    " and `calliope ui JOURNAL` shows them."
 )
 
 Records = Source[RecordedEvent[UntypedEvent]]
@@ -52,6 +55,7 @@ Records = Source[RecordedEvent[UntypedEvent]]
 @click.command("export")
 @click.argument("named", metavar="[JOURNAL]", required=False)
 @journal_option
+@click.option("--collection", metavar="NAME", help="Export the records of this collection, and no events.")
 @click.option("--stream", metavar="STREAM", help="Only the events of this stream.")
 @click.option("--prefix", default="", metavar="PREFIX", help="Only streams whose ids begin with this text.")
 @click.option(
@@ -80,6 +84,7 @@ Records = Source[RecordedEvent[UntypedEvent]]
 def export_log(
     named: str | None,
     journal: str | None,
+    collection: str | None,
     stream: str | None,
     prefix: str,
     types: tuple[str, ...],
@@ -93,7 +98,7 @@ def export_log(
     *,
     skip_removed: bool,
 ) -> None:
-    """Export the events of JOURNAL as an event log that `calliope import` reads.
+    """Export the events of JOURNAL as an event log that `calliope import` reads, or the records of a collection.
 
     Events keep the order of the journal. CRDT keys and records are no events, so they are left out. If the journal has
     some and you select no events, a note on standard error counts them. `calliope backup` saves them.
@@ -106,6 +111,9 @@ def export_log(
     CSV leaves out the streams that begin with calliope:, unless you select only them.
 
     The time is the one with which the event was imported, or else the time when it was persisted.
+
+    With --collection, each line is a record: its id, and its fields under their stored names. It needs no classes, and
+    a node may run meanwhile. A record that cannot be read is named on standard error, and the exit code is then 1.
     """
     with checked_arguments():
         form = form or _form_of(output)
@@ -113,6 +121,9 @@ def export_log(
         columns = Columns(stream_column, type_column, time_column)
         if form == "jsonl":
             columns = replace(EXACT_JSON_LINES, stream=stream_column, type=type_column, time=time_column)
+    if collection is not None:
+        _export_collection(chosen(named, journal), collection, form, output)
+        return
     opened = existing(chosen(named, journal), read_only=True, archive=archive)
     select = partial(_selected, stream=stream, prefix=prefix, types=types, tags=tags, skip_removed=skip_removed)
     is_whole = stream is None and not (prefix or types or tags)
@@ -121,7 +132,30 @@ def export_log(
             progress.hide()
         written = anyio.run(partial(_export, opened, select, file, form, columns, is_whole=is_whole))
         file.flush()
-    note(f"{counted(written, 'event')} exported" + ("" if output in (None, "-") else f" to {output}"))
+    _note_exported(counted(written, "event"), output)
+
+
+def _export_collection(url: str, collection: str, form: str, output: str | None) -> None:
+    context = click.get_current_context()
+    for option in context.command.params:
+        is_typed = context.get_parameter_source(option.name or "") is ParameterSource.COMMANDLINE
+        if is_typed and option.name not in ("named", "journal", "collection", "form", "output"):
+            raise click.UsageError(f"{option.opts[0]} applies to events; leave it out with --collection.")
+    if form == "msgpack":
+        raise click.UsageError("Records are exported as jsonl, csv or tsv, not as msgpack.")
+    with checked_arguments():
+        checked_key(collection, "--collection")
+    opened, export = existing(url, read_only=True), RecordExport(collection)
+    with _output(output) as file:
+        anyio.run(export.run, opened, file, form)
+        file.flush()
+    _note_exported(counted(export.count, "record"), output)
+    if export.unreadable_count:
+        raise CalliopeError(f"the export lacks {counted(export.unreadable_count, 'record')} that cannot be read")
+
+
+def _note_exported(what: str, output: str | None) -> None:
+    note(f"{what} exported" + ("" if output in (None, "-") else f" to {output}"))
 
 
 def _form_of(output: str | None) -> str:

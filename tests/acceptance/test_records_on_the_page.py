@@ -46,3 +46,22 @@ async def test_records_do_not_crowd_out_the_keys_of_a_replica(tmp_path):
         await device.things.insert([Inspection(f"Mill {number}") for number in range(60)])
         await device.node.replicator.update("visits", GCounter, lambda visits: visits.increment())
         await anyio.to_thread.run_sync(look, url)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_a_reader_finds_a_record_by_its_id_and_its_words_are_whole(tmp_path):
+    word, wanted = "Wasseraufbereitungsanlage", "z/ä #1&2"
+
+    def look(url: str) -> None:
+        with opened_page(f"{url}/ui#/collection?name=things", 60, viewport={"width": 900, "height": 700}) as page:
+            expect(page.get_by_role("link", name="More records")).to_be_visible()
+            page.get_by_label("Id begins with").fill(f"{wanted} ")
+            page.get_by_role("button", name="Search").click()
+            expect(page.locator("tbody a")).to_have_text([wanted])
+            assert page.get_by_text(word).evaluate_all("all => all.map(one => one.getClientRects().length)") == [1] * 3
+
+    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0") as url:
+        await device.things.insert([Inspection("Mill")] * 60)
+        await device.things.insert(Inspection(word, status=word, notes=word, visits=1), id=wanted)
+        await anyio.to_thread.run_sync(look, url)

@@ -11,6 +11,11 @@ from replication.records.fields import Field
 _RULES = {crdt.type_name: crdt for crdt in form.EMPTY}
 
 
+def empty_fields(record: Any) -> form.Plain:
+    """Return the values with which the merging fields begin, for a record that `stored_fields` accepts."""
+    return {name: form.EMPTY[_RULES[shown_at(record, name).type_name]]() for name in record if name != ""}
+
+
 def stored_fields(value: Crdt | None) -> tuple[form.Plain, list[str]]:
     """Return the fields of a record in their JSON form, by their stored names; and the names of the contested ones.
 

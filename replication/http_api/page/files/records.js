@@ -81,21 +81,26 @@ function shown({ value, conflict }, { isBrief }) {
   return html`<span class=${isBrief ? nothing : "text"}>${inOrder(text)}</span>${mark}`;
 }
 
-/** The records of a collection, in the order of their ids. */
+/** The records of a collection, in the order of their ids, with a search. A whole id comes before those that it begins. */
 export async function oneCollection(parameters) {
-  const name = parameters.get("name") ?? "", prefix = `${PREFIX}${name}/`;
-  const { keys, next } = await ask("/ui/data/keys", { prefix, after: parameters.get("after"), limit: PAGE_KEYS });
+  const name = parameters.get("name") ?? "", prefix = `${PREFIX}${name}/`, id = parameters.get("id") ?? "";
+  const { keys, next } = await ask("/ui/data/keys", { prefix: prefix + id, after: parameters.get("after"), limit: PAGE_KEYS });
+  const find = (event) => {
+    event.preventDefault();
+    location.hash = address("collection", { name, id: new FormData(event.target).get("prefix").trim() });
+  };
   const names = [...new Set(keys.flatMap((each) => each.fields?.map((field) => field.name) ?? []))].sort();
   const cell = (each, wanted) => each.fields?.filter((field) => field.name === wanted).map((field) => shown(field, { isBrief: true }));
   const title = (each) => html`${keyLink(each.key, each.key.slice(prefix.length))}${each.error ? html`<br>${failure(each)}` : nothing}`;
   return html`<h1>${name} <span class="quiet">collection</span></h1>
+    <form @submit=${find}><label>Id begins with<input name="prefix" size="38" .value=${id}></label><button class="primary">Search</button></form>
     <div class="wide">${table(
       [["Id", title, "title mono"], ...names.slice(0, COLUMNS_MAX).map((wanted) => [wanted, (each) => cell(each, wanted)])],
       keys,
-      { empty: "There are no records here." },
+      { empty: id ? "No id begins with this text. Upper and lower case differ." : "There are no records here." },
     )}</div>
     ${names.length > COLUMNS_MAX ? html`<p class="quiet">Open a record to see all ${names.length} fields.</p>` : nothing}
-    ${next ? html`<p><a href=${address("collection", { name, after: next })}>More records</a></p>` : nothing}`;
+    ${next ? html`<p><a href=${address("collection", { name, id, after: next })}>More records</a></p>` : nothing}`;
 }
 
 /** One record as its fields. */

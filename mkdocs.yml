@@ -128,6 +128,7 @@ nav:
       - replicas/repeating-changes.md
       - replicas/archiving.md
       - replicas/spaces.md
+      - replicas/dividing-data.md
       - replicas/running-a-hub.md
       - replicas/http-api.md
       - replicas/browsers-and-tokens.md

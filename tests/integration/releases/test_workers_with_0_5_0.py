@@ -1,6 +1,7 @@
 """A worker of this release queries records while a worker of 0.5.0, with an older class, runs the node."""
 
 import asyncio
+import dataclasses
 import os
 import sys
 from subprocess import PIPE, Popen
@@ -27,11 +28,24 @@ async def main():
     async with shared.running():
         old = await shared.records.collection("customers", Old)
         await old.insert_many({"graz": Old("Graz", "shop"), "lyon": Old("Lyon", "fax")})
+        Job = dataclasses.make_dataclass("Job", [("title", str)])
+        await shared.records.collection("jobs", Job, search=["title"])
         print("ready", flush=True)
         await asyncio.to_thread(sys.stdin.read)
 
 asyncio.run(main())
 """
+
+
+async def check_that_only_a_search_needs_an_own_index(records):
+    job = dataclasses.make_dataclass("Job", [("title", str)])
+    jobs = await records.collection("jobs", job, search=["title"])
+    await jobs.insert_many(expected := {"leak": job("\u26a0\ufe0fLeak")})
+    assert await jobs.find() == expected
+    assert records.columns("SELECT title FROM jobs") == ["title"]
+    assert records._backend.queries._own is None
+    assert await jobs.search("leak") == await jobs.find() == expected
+    assert records._backend.queries._own is not None  # it stays for the next search
 
 
 @pytest.mark.releases("0.5.0")
@@ -40,6 +54,7 @@ def test_a_new_worker_finds_what_its_own_class_reads_and_learns_what_the_old_one
     async def new_worker():
         shared = SharedNode(tmp_path / "shop.db", replica_id="web", index=tmp_path / "index")
         async with asyncio.timeout(PATIENCE_SECONDS), shared.running():
+            await check_that_only_a_search_needs_an_own_index(shared.records)
             await check_new_worker(shared.records)
             things = await shared.records.collection("things", Inspection)
             async with Journal.open(tmp_path / "shop.db") as journal, things.mirror(DictTable()) as mirror:

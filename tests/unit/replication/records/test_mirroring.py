@@ -29,6 +29,23 @@ async def test_a_start_writes_only_what_differs(device):
     assert (table.records, table.written) == (await things.find(), ["a", "b", "c", "stranger"])
 
 
+async def test_a_restart_repairs_a_table_that_was_restored_under_a_running_mirror(device):
+    things, table = device.things, DictTable()
+    await things.insert_many(MILLS)
+    async with things.mirror(table) as mirror:
+        await mirror.catch_up()
+        backup = {**table.rows}
+        await things.delete("a")
+        await things.replace("b", Inspection("Dam"), was=MILLS["b"])
+        await things.insert(Inspection("Weir"), id="f")
+        await mirror.catch_up()
+        table.rows = backup
+    table.written.clear()
+    async with things.mirror(table) as mirror:
+        await mirror.catch_up()
+    assert (table.records, table.written) == (await things.find(), ["a", "b", "f"])
+
+
 @pytest.mark.parametrize("remedy", ["edit", "delete", "table"])
 async def test_a_refused_row_is_named_and_holds_up_no_other(device, remedy):
     things, table = device.things, DictTable(refused=Inspection("Bad"))

@@ -85,7 +85,7 @@ class Keyring:
         self._by_subject: Recent[str, Key] = Recent(KEYS_REMEMBERED_MAX)
         self._secrets: Recent[bytes, bytes | None] = Recent(KEYS_REMEMBERED_MAX)
         self._wanted: set[str] = set()
-        self._clearings = 0
+        self._clearings = self._writer_count = 0
         self._destroyed_here: frozenset[bytes] = frozenset()
         self._checked_at = 0.0
         self._destroyed_count = self._count_at_start = self._rewrites = 0
@@ -121,7 +121,7 @@ class Keyring:
             async with self._lock:
                 together, self._wanted = self._wanted, set()
                 clearings = self._clearings
-                keys = await run_sync(self._store.keys_of, together) if together else {}
+                keys = await self._write(self._store.keys_of, together) if together else {}
                 if clearings == self._clearings:  # else one of them may be destroyed by now
                     self._remember(keys)
                 if len(wanted) > KEYS_REMEMBERED_MAX:  # they are not all remembered
@@ -139,7 +139,7 @@ class Keyring:
     @property
     def may_wait(self) -> bool:
         """Whether the store can keep a caller waiting. Only then do readers find out which keys to fetch."""
-        return not isinstance(self._opened, KeyFile)
+        return self._writer_count > 0 or not isinstance(self._opened, KeyFile)
 
     async def fetch(self, key_ids: Collection[bytes]) -> None:
         """Do what `load` does in a worker thread."""
@@ -224,7 +224,7 @@ class Keyring:
 
     async def add(self, keys: Collection[Key]) -> None:
         """Store keys without a subject; see `KeyStore.add`."""
-        await run_sync(self._store.add, keys)
+        await self._write(self._store.add, keys)
         key_ids = {key.id for key in keys}
         if len(await self.find(key_ids)) < len(key_ids):  # callers would make new keys without end
             raise KeyStoreError(f"{self._store!r} does not find the keys that were just added to it")
@@ -259,7 +259,7 @@ class Keyring:
         with anyio.CancelScope(shield=True):
             try:
                 for some in calls:
-                    await run_sync(store.destroy, some)
+                    await self._write(store.destroy, some)
             finally:
                 self.clear()
                 self._checked_at = _NEVER
@@ -272,7 +272,7 @@ class Keyring:
         """
         store = self._store
         if isinstance(store, KeyFile):
-            await run_sync(store.overwrite_destroyed)
+            await self._write(store.overwrite_destroyed)
 
     def hide(self, key_ids: Collection[bytes]) -> None:
         """Treat keys as destroyed in this process, and change nothing in the store."""
@@ -282,6 +282,14 @@ class Keyring:
     async def has_forgotten(self) -> bool:
         """Tell whether a key was destroyed since `begin`, so that states in memory may be older."""
         return await self.destroyed_count() != self._count_at_start
+
+    async def _write(self, call: Callable[..., T], *arguments: object) -> T:
+        """Change the store in a worker thread. A file answers no question until it has synced."""
+        self._writer_count += 1
+        try:
+            return await run_sync(call, *arguments)
+        finally:
+            self._writer_count -= 1
 
     def _missing(self, subjects: Iterable[str]) -> list[str]:
         """Return the subjects without a key at hand, and check them: one question to the store serves many callers.

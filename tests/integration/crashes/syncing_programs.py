@@ -25,6 +25,12 @@ class Registered:
     email: Annotated[str, Personal("person")]
 
 
+async def until_held(commit: asyncio.Task) -> None:
+    while not variable("is_held").value:
+        assert not commit.done(), "the event loop did not run during the sync"
+        await asyncio.sleep(0.001)
+
+
 async def hold() -> None:
     is_held = variable("is_held")
     async with Journal.open("slow.db") as slow, Journal.open("other.db") as other:
@@ -32,9 +38,7 @@ async def hold() -> None:
         await sales.persist(Sold(1))
         variable("hold_next").value = PATIENCE_SECONDS
         held = asyncio.create_task(sales.persist(Sold(2)))
-        while not is_held.value:
-            assert not held.done(), "the event loop did not run during the sync"
-            await asyncio.sleep(0.001)
+        await until_held(held)
         await other.event_stream("sales", Sold).persist(Sold(3))
         assert await sales.query().run_collect() == [Sold(1)]
         assert is_held.value
@@ -42,6 +46,22 @@ async def hold() -> None:
         is_held.value = 0
         await held
         assert await sales.query().run_collect() == [Sold(1), Sold(2)]
+
+
+async def hold_a_key() -> None:
+    is_held = variable("is_held")
+    async with Journal.open("shop.db", keys="keys.db") as journal:
+        people = journal.event_stream("people", Registered)
+        await people.persist(Registered("ada", "@"))
+        variable("hold_next").value = PATIENCE_SECONDS
+        held = asyncio.create_task(people.persist(Registered("grace", "@")))
+        await until_held(held)
+        read = asyncio.create_task(people.query().take(1).run_collect())
+        await asyncio.wait([read], timeout=0.2)  # it asks for a key meanwhile
+        assert is_held.value, "the reader stopped the event loop"
+        is_held.value = 0
+        await held
+        assert await read == [Registered("ada", "@")]
 
 
 async def fail() -> None:

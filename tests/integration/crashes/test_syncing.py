@@ -39,6 +39,10 @@ def test_while_a_commit_syncs_the_loop_runs_and_another_journal_commits(run):
     run("hold")
 
 
+def test_while_a_new_key_syncs_a_reader_of_personal_data_does_not_stop_the_loop(run):
+    run("hold_a_key")
+
+
 def test_a_failed_system_call_leaves_the_outcome_unknown_even_on_a_full_disk(run):
     assert ["it is unknown whether the request was written" in error for error in run("fail")] == [True, True]
 

@@ -57,6 +57,12 @@ def has_seen(value: Crdt, writer: str) -> bool:
     return value._root.seen(writer) > 0
 
 
+def has_seen_any(value: Crdt) -> bool:
+    """Return `bool(value.version)`, without copying the counters of all writers."""
+    clock = value._root
+    return bool(clock.counter or clock.shared_past())
+
+
 def undone_of(value: Crdt, writer: str) -> tuple[int, ...]:
     """Return how much of a writer's totals in a counter is undone; see `Ending.totals`."""
     return tuple([totals.undone.get(writer, 0) for totals in _totals_of(value)])

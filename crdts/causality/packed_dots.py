@@ -171,6 +171,8 @@ class Join:
 
     def survivors(self, mine: Dots | None, theirs: Dots | None) -> Dots | None:
         """Return the dots of a key after the join: those on both sides, and those that only one side has seen."""
+        if not mine and isinstance(theirs, int):  # as in every copy
+            return theirs if self.unseen_here(theirs) else None
         ours = as_tuple(mine)
         others = as_tuple(theirs)
         left = {dot for dot in ours if dot in others or self.unseen_there(dot)}

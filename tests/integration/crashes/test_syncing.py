@@ -122,3 +122,13 @@ def test_on_macos_a_full_sync_flushes_the_drive(monkeypatch, flags, failure, exp
     with pytest.raises(OSError, match="injected") if failure == errno.EIO else nullcontext():
         syncing.sync_descriptor(3, flags)
     assert calls == expected
+
+
+@pytest.mark.soak
+@pytest.mark.release_check
+@pytest.mark.skipif(not CAN_WATCH, reason="needs Linux and a C compiler")
+def test_the_benchmark_of_a_slow_disk_runs(tmp_path):
+    sizes = ["--spaces", "2", "--seconds", "0.1", "--rounds", "1", "--directory", tmp_path]
+    command = [sys.executable, "-m", "benchmarks.slow_disk", *sizes]
+    assert "writes/s" in subprocess.check_output(command, cwd=Path(__file__).parents[3], text=True, timeout=300)
+    assert not list(tmp_path.iterdir())

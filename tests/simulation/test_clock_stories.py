@@ -35,6 +35,5 @@ def test_a_planted_bug_is_found(name, monkeypatch):
             tell(seed)
 
     monkeypatch.setattr(*BUGS[name])
-    with pytest.raises(ExceptionGroup) as found:
+    with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):
         tell_some()
-    assert found.group_contains(AssertionError)

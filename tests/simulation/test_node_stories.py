@@ -60,6 +60,5 @@ def test_a_planted_bug_is_found(name, monkeypatch):
 
     for patch in BUGS[name]:
         monkeypatch.setattr(*patch)
-    with pytest.raises(ExceptionGroup) as found:
+    with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):
         tell_some()
-    assert found.group_contains(AssertionError)

@@ -7,6 +7,7 @@ loading it reads that snapshot and the few events after it.
 import logging
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Any
 
 from calliope.domain.jobs.events import (
     JobCancelled,
@@ -19,6 +20,7 @@ from calliope.domain.jobs.events import (
     JobSucceeded,
 )
 from calliope.domain.jobs.job import Job, job_of
+from calliope.domain.jobs.schedule import Once
 from calliope.domain.reacting.following import Following
 from calliope.domain.reacting.foreign_events import is_own, own_stream
 from calliope.domain.reacting.own_streams import OwnStreams
@@ -75,6 +77,14 @@ class JobStreams:
         if found is None and (former := await self._own.former(job_id)) is not None:
             found = await self._restored(former)
         return found
+
+    async def correlation_of(self, job: Job) -> Any:
+        """Return the correlation id with which a single run was scheduled, if any. Repeated runs get their own."""
+        for until in range(job.version, 0, -SNAPSHOT_EVENTS) if isinstance(job.schedule, Once) else ():
+            page = self.stream_of(job).records(max(until - SNAPSHOT_EVENTS, 0), until, skip_removed=True)
+            if found := await page.filter(lambda record: isinstance(record.data, JobScheduled)).run_collect():
+                return found[-1].metadata.get("correlation_id")
+        return None
 
     def live_records(self, after: int) -> Source[RecordedEvent[JobEvent]]:
         """Yield the events of these jobs after a position of the journal, then new ones, forever."""

@@ -166,10 +166,14 @@ class Timers:
         stream, version, _ = await self._streams.state_at(record)
         # With the time, because the numbers of a timer start again after its stream was deleted.
         event_id = derived_id(record.stream_id, record.sequence_number, record.timestamp, "fired")
+        metadata = {"correlation_id": record.metadata.get("correlation_id", record.id), "causation_id": record.id}
         while True:
             try:
                 await stream.persist(
-                    TimerFired(timer.timer_id, timer.due, timer.data), expected_version=version, event_id=event_id
+                    TimerFired(timer.timer_id, timer.due, timer.data),
+                    expected_version=version,
+                    event_id=event_id,
+                    metadata=metadata,
                 )
                 break
             except ExpectedVersionError:

@@ -124,7 +124,8 @@ class JobWork:
     async def _run(self, job: Job, run_id: str, planned: datetime) -> None:
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._renew, job, run_id, tasks.cancel_scope)
-            with with_metadata(correlation_id=run_id), span("run", {}, job=job.job_id, task=job.task):
+            origin = await self._outages.through(lambda: self._streams.correlation_of(job))
+            with with_metadata(correlation_id=origin or run_id), span("run", {}, job=job.job_id, task=job.task):
                 ended = await self._tried(job, run_id, planned)
             stream, event_id = self._streams.stream_of(job), derived_id(run_id, "ended")
             await self._outages.through(lambda: stream.persist(ended, event_id=event_id))

@@ -9,6 +9,7 @@ from calliope.domain.processes.instance import ProcessInstance
 from calliope.domain.reacting.agenda import Agenda
 from calliope.domain.reacting.delivering import derived_id
 from calliope.domain.reacting.outages import Outages
+from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.runtime.instants import datetime_of, microseconds_of
 from calliope.streams.many_writes import PreparedWrite, persisted_together
@@ -17,8 +18,8 @@ REACHED_MAX = 64
 """The maximum number of deadlines that are recorded together."""
 
 
-_Deadline = tuple[str, str, int]
-"""The process's stream, the deadline's id and the time. A plain tuple, because the garbage collector skips those."""
+_Deadline = tuple[str, str, int, str | None]
+"""The process's stream, the deadline's id, its time and its correlation id. The garbage collector skips such tuples."""
 
 
 class ProcessDeadlines:
@@ -41,7 +42,7 @@ class ProcessDeadlines:
     def attend(self, process_id: str, instance: ProcessInstance[Any, Any]) -> None:
         """Wait for the current deadlines of a process, and no longer for earlier ones."""
         wanted = {
-            (instance.stream.stream_id, deadline_id, microseconds_of("due", record.data.due))
+            (instance.stream.stream_id, deadline_id, microseconds_of("due", record.data.due), _correlation_of(record))
             for deadline_id, record in instance.deadlines.items()
         }
         awaited = set(self._awaited.pop(process_id, ()))
@@ -64,9 +65,13 @@ class ProcessDeadlines:
                 raise outcome
 
     def _reached(self, deadline: _Deadline) -> PreparedWrite[ProcessEvent]:
-        stream_id, deadline_id, due = deadline
+        stream_id, deadline_id, due, correlation_id = deadline
         return self._journal.event_stream(stream_id, ProcessEvent).prepared(
             DeadlineReached(deadline_id, datetime_of(due)),
             event_id=derived_id(stream_id, deadline_id, "reached"),
-            metadata=self._metadata,
+            metadata=self._metadata | ({"correlation_id": correlation_id} if correlation_id else {}),
         )
+
+
+def _correlation_of(record: RecordedEvent[Any]) -> str | None:
+    return found if isinstance(found := record.metadata.get("correlation_id"), str) else None

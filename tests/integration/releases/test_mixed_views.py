@@ -26,7 +26,7 @@ def work(release: Path, journal: Path, view: Path, mode: str = "works", logs: st
     command = [sys.executable, Path(__file__).with_name("view_worker.py"), journal, view, mode]
     environment = os.environ | {"PYTHONPATH": str(release)}
     ended = subprocess.run(command, env=environment, capture_output=True, timeout=PATIENCE_SECONDS, check=False)
-    assert ended.returncode == (9 if mode == "dies" else 0), ended.stderr.decode()
+    assert ended.returncode == (9 if mode in ("dies", "begins") else 0), ended.stderr.decode()
     assert b"does not belong" not in ended.stderr
     assert OLD_BUILD.encode() not in ended.stderr
     assert logs.encode() in ended.stderr
@@ -88,3 +88,15 @@ def test_a_view_of_either_release_continues_after_a_rebuild(releases, old, new, 
     work(old, journal, view, between)
     work(new, journal, view, "rebuilds")
     assert work(old, journal, view)["handled"] == work(new, journal, view)["handled"] == 0
+
+
+@pytest.mark.releases("0.5.0")
+@pytest.mark.parametrize(
+    ("between", "rest"), [("works", 1), pytest.param("rebuilds", 3, marks=pytest.mark.release_check)]
+)
+def test_an_old_worker_runs_beside_an_interrupted_rebuild(old, new, tmp_path, between, rest):
+    places, rows = (tmp_path / "journal.db", tmp_path / "view.db"), [[seat, "Ada"] for seat in "123"]
+    work(old, *places)
+    work(new, *places, "begins")
+    assert work(old, *places, between)["rows"] == rows
+    assert work(new, *places, "resumes") == {"rows": rows, "handled": rest, "error": ""}

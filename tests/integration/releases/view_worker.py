@@ -2,7 +2,7 @@
 
 It prints the rows, the number of handled events, and the class of the error, if any. MODE is `works`, `breaks` (an
 event fails when it is handled again), `dies` (the process then ends at once), `rebuilds` or `waits` (it handles
-nothing).
+nothing). `resumes` has version 2, and `begins` is that version, which dies at its third event.
 """
 
 import asyncio
@@ -22,11 +22,12 @@ TABLE = "CREATE TABLE IF NOT EXISTS seat (hall TEXT, seat TEXT, guest TEXT)"
 async def main(journal_path: str, view_path: str, mode: str) -> None:
     async with Journal.open(journal_path) as journal, SqlView(view_path, TABLE) as view:
         halls = Repository(journal, HALL, Reserved, replica_id="reader", conflict_policy=if_free)
-        seats, handled, error = Projection("seats", journal, view, accepted_by=halls, attempts=1), [], ""
+        options = {"version": 2, "batch": 1, "resume_rebuilds": True} if mode in ("begins", "resumes") else {}
+        seats, handled, error = Projection("seats", journal, view, accepted_by=halls, attempts=1, **options), [], ""
 
         @seats.on(Reserved)
         async def reserved(record, rows):
-            if record.id in handled and mode == "dies":
+            if (record.id in handled and mode == "dies") or (len(handled) == 2 and mode == "begins"):
                 await rows.flush()
                 os._exit(9)
             if record.id in handled and mode == "breaks":
@@ -36,6 +37,8 @@ async def main(journal_path: str, view_path: str, mode: str) -> None:
 
         if hasattr(seats, "on_replay") and mode != "breaks":
             seats.on_replay(lambda hall, rows: rows.write("DELETE FROM seat WHERE hall = :hall", hall=hall))
+        if mode == "begins":
+            await journal.event_stream("plain", Reserved).persist([Reserved(seat, "Ada") for seat in "123"])
         try:
             if mode == "rebuilds":
                 await seats.rebuild()

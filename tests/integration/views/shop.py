@@ -35,9 +35,9 @@ class Shop:
         return (await self.journal.event_stream(tenant, Sold).persist([Sold(n) for n in numbers])).position
 
     @asynccontextmanager
-    async def projection(self, *definitions, version=1, handler=insert):
+    async def projection(self, *definitions, version=1, handler=insert, **options):
         async with SqlView(self.database, *definitions or [SALE]) as view:
-            projection = Projection("sales", self.journal, view, version=version, attempts=1)
+            projection = Projection("sales", self.journal, view, version=version, attempts=1, **options)
             projection.on(Sold)(handler)
             yield projection
 

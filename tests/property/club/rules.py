@@ -30,8 +30,8 @@ from calliope.inspection import remains_of, wait_until_forgotten
 from tests.property.choices import Choices
 from tests.property.club.club import MEMBERS, STREAMS, WORKERS, Club, Trouble, trouble_within
 from tests.property.club.interruptions import Process, point
-from tests.property.club.model import Fact, Happened, History, Joined, Visited, line_of
-from tests.property.club.worker import PROJECTIONS, VIEWS, Card
+from tests.property.club.model import Fact, Happened, History, Joined, Line, Visited, line_of
+from tests.property.club.worker import PROJECTIONS, VIEWS, Card, Worker
 from tests.property.machines import rule
 
 FLAG = (False, True)
@@ -285,6 +285,38 @@ class ClubStory(Club):
         await self.start(worker, max(self.workers[worker].version + 1, self.workers[self.newest].version))
         await self._project(worker, name, "catch_up", True, trouble)
         await self._project(1 - worker, name, "catch_up", True, None)
+
+    @rule(name=VIEWS, at=[1, 2, 3], meanwhile=meanwhile, old_works=FLAG, weight=2)
+    async def resume_rebuild(self, name: str, at: int, meanwhile: list[News], old_works: bool) -> None:
+        """A new version is killed at an event. Unless a person is forgotten, it then repeats at most one batch."""
+        await self.settle()
+        index, before, after = 1 - self.newest, list[int](), list[int]()
+        await self.start(index, self.workers[self.newest].version + 1)
+
+        def die(worker: Worker, _: str, line: Line) -> None:
+            before.append(line[0])
+            worker.is_dead = len(before) > at
+
+        self.workers[index].on_handled = die
+        erasures = await self.operator.journal.erasures.count()
+        await self._project(index, name, "catch_up", True, None)
+        for each in meanwhile:
+            await self.operate(*each)
+        if old_works:
+            await self._project(1 - index, name, "catch_up", True, None)
+        await self.check()
+        self.workers[index].on_handled = lambda _worker, _name, line: after.append(line[0])
+        assert await self._project(index, name, "catch_up", True, None)
+        self.workers[index].on_handled = self._note_handled
+        if erasures == await self.operator.journal.erasures.count():
+            assert len(set(before) & set(after)) <= self.batch, f"{name} has handled {before}, and then {after}"
+        if all(what != "delete" for what, _, _ in meanwhile):
+            projection = self.workers[index].projections[name]
+
+            async def verify() -> None:
+                assert await projection.verify() == []
+
+            await self.attempt(index, verify, None)
 
     @rule(worker=WORKERS, partitions=PARTITIONS, news=news, trouble=trouble_within(30, *ANYTHING), weight=2)
     async def work_in_partitions(self, worker: int, partitions: int, news: list[News], trouble: Trouble | None) -> None:

@@ -63,7 +63,8 @@ class Worker(Process):
         }
         new = partial(Projection, journal=journal, attempts=1, skip_removed=True)
         self.projections: dict[str, Projection[Any]] = {
-            name: new(name, target=view, batch=batch, version=self.version) for name, view in self.views.items()
+            name: new(name, target=view, batch=batch, version=self.version, resume_rebuilds=True)
+            for name, view in self.views.items()
         }
         mails = AtLeastOnce(None, JournalOffsets(journal))
         self.projections["mails"] = new("mails", target=mails, keeps_personal_data=False)

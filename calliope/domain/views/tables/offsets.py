@@ -122,6 +122,20 @@ async def identify(connection: AsyncConnection, name: str) -> str:
     return view_id
 
 
+async def label_copy(connection: AsyncConnection, fingerprint: str, holder: str) -> None:
+    """Save a copy's fingerprint, and the id of the rebuild that fills it. No projection has the name of this row."""
+    await _keep(connection, "", lineage=fingerprint, view_id=holder)
+
+
+async def label_of_copy(connection: AsyncConnection, schema: str) -> Entry:
+    """Return that row of a copy on PostgreSQL. It is empty if the copy was dropped, or emptied by a crash."""
+    table = f"{schema}.{OFFSETS.name}"
+    if not await connection.scalar(_HAS_TABLE, {"name": schema}):
+        return Entry()
+    row = (await connection.execute(text(f"SELECT lineage, view_id FROM {table} WHERE name = ''"))).first()
+    return Entry() if row is None else Entry(lineage=row.lineage, view_id=row.view_id or "")
+
+
 async def place_on_server(connection: AsyncConnection) -> str:
     """Return where the table is; see `places.py`. PostgreSQL names itself, because many addresses can lead to it."""
     dialect, url, schema = connection.dialect.name, connection.engine.url, translated(connection, None)

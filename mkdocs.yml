@@ -115,6 +115,7 @@ nav:
       - programs/django.md
       - programs/desktop.md
       - programs/testing.md
+      - programs/other-systems.md
   - Share data:
       - replicas/running-replicas.md
       - replicas/records.md

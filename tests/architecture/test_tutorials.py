@@ -2,16 +2,18 @@
 
 import re
 import socket
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
 from anyio.from_thread import start_blocking_portal
 
 from replication.spaces import Hub
+from tests import nats
 
 ROOT = Path(__file__).parents[2]
 
@@ -119,5 +121,28 @@ def test_the_whole_service_migrates_and_passes_its_own_tests_without_a_warning(t
     (migration,) = (tmp_path / "migrations" / "versions").glob("*.py")
     created = set(re.findall(r"create_table\('(\w+)'", migration.read_text()))
     assert created == {"product", "calliope_outbox", "calliope_outbox_state"}
-    assert "2 passed" in printed
+    assert "3 passed" in printed
     assert (tmp_path / "log").read_text() == ""
+
+
+def recipe(name: str) -> str:
+    page = (ROOT / "docs" / "programs" / "other-systems.md").read_text()
+    return page.split(f'```python title="{name}"')[1].split("```")[0]
+
+
+@pytest.mark.soak
+def test_the_move_from_eventsourcing_can_be_repeated(tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "school.db")) as database:
+        database.executescript((ROOT / "tests" / "data" / "eventsourcing.sql").read_text())
+    moved = "[Registered(name='Fido'), Registered(name='Rex'), TrickAdded(trick='sit', fee=Decimal('9.50'))]\n"
+    assert [typed("python -", recipe("move.py"), tmp_path) for _ in range(2)] == [moved] * 2
+
+
+@pytest.mark.soak
+def test_a_message_that_nats_delivers_twice_is_stored_once(tmp_path: Path, monkeypatch) -> None:
+    program = recipe("broker.py")
+    unacknowledged = program.replace("message.ack()", "message.nak()")
+    with nats.server() as url:
+        monkeypatch.setitem(ENVIRONMENT, "NATS_URL", url)
+        for each in (unacknowledged, program):
+            assert typed("python -", each, tmp_path) == "[Placed(order='17')]\n"

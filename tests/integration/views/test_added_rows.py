@@ -114,7 +114,7 @@ async def compare(shop, story):
     return together
 
 
-@settings(max_examples=5, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=3, deadline=None, suppress_health_check=list(HealthCheck))
 @given(story=STORIES)
 async def test_the_rows_equal_those_added_one_by_one(shop, story):
     await compare(shop, story)

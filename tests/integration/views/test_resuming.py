@@ -156,7 +156,7 @@ async def test_other_targets_are_refused(shop):
 
 @on_postgres
 @pytest.mark.parametrize("when", ["filling", "ending"])
-@pytest.mark.parametrize("copy", ["stays", "is dropped", "is taken"])
+@pytest.mark.parametrize("copy", ["stays", "is dropped", pytest.param("is taken", marks=pytest.mark.release_check)])
 async def test_verify_and_rebuild_outlast_a_lost_connection(shop, monkeypatch, when, copy):
     meanwhile = {
         "stays": "SELECT 1",

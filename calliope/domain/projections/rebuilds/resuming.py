@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar, cast
 
+from calliope.domain.projections.copies import KeptCopy, Resumable, UnusableCopyError
 from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.projections.parts import ProjectionParts
-from calliope.domain.projections.rebuilds.copies import KeptCopy, Resumable, UnusableCopyError
 from calliope.domain.projections.stored_view import StoredView
 from calliope.domain.projections.target import Target
 from calliope.domain.reacting.stop import Stop

@@ -43,5 +43,5 @@ async def test_a_planted_bug_is_found(monkeypatch, owner, name, planted, first_s
             await tell(seed)
 
     monkeypatch.setattr(owner, name, planted)
-    with pytest.raises(ExceptionGroup):
+    with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):
         await tell_some()

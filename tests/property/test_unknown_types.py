@@ -224,5 +224,5 @@ async def test_a_planted_bug_is_found(monkeypatch, owner, name, planted):
             await tell(seed, 60, RelayStory)
 
     monkeypatch.setattr(owner, name, planted)
-    with pytest.raises(ExceptionGroup):
+    with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):
         await tell_some()

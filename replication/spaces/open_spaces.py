@@ -18,6 +18,7 @@ from anyio.abc import TaskGroup
 
 from calliope.errors import CalliopeError
 from calliope.runtime.recent import Recent
+from replication.engine.write_queue import WriteQueue
 from replication.errors import SpaceUnavailableError
 from replication.spaces.descriptors import Descriptors, raise_limit
 from replication.spaces.logs import logging_for
@@ -61,6 +62,7 @@ class OpenSpaces:
     Attributes:
         open_max: how many spaces can be open.
         descriptors: counts the connected devices.
+        writes: makes the writes of devices give way to spaces that open.
     """
 
     def __init__(self, registry: Registry, rules: Rules, tasks: TaskGroup) -> None:
@@ -74,6 +76,7 @@ class OpenSpaces:
         self._full_since = inf
         self._context = copy_context()
         self._open: dict[str, OpenSpace] = {}
+        self.writes = WriteQueue()
         self._failed_at: Recent[str, float] = Recent(1024)
         self._failed: set[str] = set()
         self.registry, self.rules = registry, rules
@@ -244,6 +247,7 @@ class OpenSpaces:
         space = self._open[row.id] = OpenSpace(
             row, self._registry, self._rules, lobby, lambda: self._is_crowded, self._are_many_open
         )
+        self.writes.give_way()
         # In the caller's context, all events of the application would get the metadata and the trace of one request.
         self._context.run(lambda: self._tasks.start_soon(self._run, space, name=f"space {row.name}"))
         return space
@@ -279,6 +283,8 @@ class OpenSpaces:
             elif number not in self._applying:
                 self._applying.add(number)
                 self._tasks.start_soon(self._apply, number, row)
+        if not all(each.ready.is_set() for each in self._open.values()):
+            self.writes.give_way()
         room = 0 if self._is_stopping or self._waiting else self.open_max - len(self._open)
         self._is_crowded = len(waking) > room
         opening = sum(not (each.users or each.is_up or each.closing.is_set()) for each in self._open.values())

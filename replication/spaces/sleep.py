@@ -112,6 +112,7 @@ class Visit:
 
     Attributes:
         active_at: when a message was last sent or received, by the clock of the event loop.
+        is_waiting: whether entries of the device wait for their turn.
     """
 
     def __init__(self, connection: WebSocketConnection, *, is_resumed: bool = False) -> None:
@@ -119,6 +120,7 @@ class Visit:
         self.connection = connection
         self._time = asyncio.get_running_loop().time
         self.active_at = self._time()
+        self.is_waiting = False
         self._owes_again = self._awaits_echo = is_resumed
         self._early: tuple[bytes, float] | None = None
         self._allows_sleep: bool | None = None

@@ -183,6 +183,7 @@ class SitesStory(CompactingStory):
             await self.take(self.work, self.random.choice(near))
         await anyio.sleep(8)
         for machine in self.machines:  # an address that does not answer holds the stable version back
+            await machine.node._engine.save_checksums()
             await machine.store.forget_operations(through=machine.store.checkpoint)
         assert needs_snapshot(*self.machines[:2])
         assert needs_snapshot(*self.machines[1::-1])

@@ -38,6 +38,11 @@ class WholeLog:
         self._store = store
         self._archive = archive
 
+    @property
+    def has_archive(self) -> bool:
+        """Whether entries can move to an archive."""
+        return self._archive is not None
+
     def segments(self) -> Segments:
         """Return the segments; raise `ArchiveError` if the journal was not opened with the archive that has them."""
         if self._archive is None or self.archived.archive_id not in ("", self.archive_id):

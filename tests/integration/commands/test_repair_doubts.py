@@ -1,12 +1,11 @@
 """`calliope repair` writes only what is certain, and saves and reports the rest."""
-# ruff: noqa: ASYNC110 - the files are small, and nothing announces these states
+
 
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-import anyio
 import pytest
 
 from crdts import LWWMap, ORSet, PNCounter, Text
@@ -94,10 +93,6 @@ async def test_with_a_compacted_losing_log_it_writes_the_keys_that_the_kept_side
     async with till(offline=True) as node:
         await both(node)
         await node.replicator.expire("tips", timedelta(days=1))
-        with anyio.fail_after(PATIENCE_SECONDS):  # a gossip round stores the checksums
-            store: Any = node.journal.store
-            while node._core.compactable_through < store.log_tail.position:
-                await anyio.sleep(0.05)
     await compact("till/journal.db")
 
     assert (await calliope(f"repair {WRITE}")).exit_code == 1

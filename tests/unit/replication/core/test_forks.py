@@ -132,6 +132,23 @@ def test_entries_can_be_compacted_only_once_their_checksums_are_durable(anna):
     assert Checksums(anna.facts, 5).of(LOG, 5) == branch(5)[-1].checksum
 
 
+@pytest.mark.parametrize("limit", ["WAITING_ENTRIES_MAX", "WAITING_BYTES_MAX"])
+def test_checksums_wait_until_they_are_worth_a_commit(anna, limit, monkeypatch):
+    anna.core.let_checksums_wait()
+    assert anna.wait(60.0).core.compactable_through == 0
+    monkeypatch.setattr(checksums, limit, 5)
+    assert anna.wait(1.0).core.compactable_through == 5
+
+
+def test_checksums_do_not_wait_again_after_a_failure(anna):
+    anna.core.let_checksums_wait()
+    anna.is_slow = True
+    anna.do(anna.core.save_checksums())
+    anna.fail()
+    anna.wait(2.0).store()
+    assert anna.core.compactable_through == 5
+
+
 def test_a_segment_that_was_not_stored_holds_compaction_back(monkeypatch):
     monkeypatch.setattr(checksums, "SEGMENT_ENTRIES", 4)
     known, entries = Checksums({}, 0), branch(6)

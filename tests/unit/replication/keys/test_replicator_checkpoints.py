@@ -7,7 +7,7 @@ from anyio.lowlevel import checkpoint
 from calliope.errors import StorageFullError
 from calliope.stores.log_tail import LogTail
 from crdts import RGA, GCounter, LWWMap, ORSet, VersionVector
-from replication.keys.checkpoints import CHECKPOINT_IDLE_SECONDS
+from replication.keys.checkpoints import CHECKPOINT_IDLE_SECONDS, FEW_BYTES, FEW_ENTRIES, SKIPPED_SECONDS
 from tests.unit.replication.keys.replicators import (
     EVERYTHING,
     NOTHING_SEEN,
@@ -91,13 +91,36 @@ async def test_states_are_stored_when_nothing_has_come_for_a_while():
         assert await value_of(a, "visits", GCounter) == 2
 
 
+@pytest.mark.parametrize("end", ["time", "entries", "bytes", "deletion"])
+async def test_lone_writes_share_a_checkpoint(end):
+    async with running() as a:
+        for _ in range(3):
+            await increment(a)
+            await a.clock.advance(CHECKPOINT_IDLE_SECONDS * 3)
+            await settle()
+        assert a.store.checkpoint == 1
+        if end == "time":
+            await a.clock.advance(SKIPPED_SECONDS)
+        elif end == "entries":
+            for _ in range(FEW_ENTRIES):
+                await increment(a)
+        elif end == "bytes":
+            await a.replicator.update("notes", ORSet, lambda notes: notes.add(bytes(FEW_BYTES)))
+        else:
+            await a.replicator.delete("visits")
+        await a.clock.advance(CHECKPOINT_IDLE_SECONDS * 3)
+        await settle()
+        assert a.store.checkpoint == a.store.log_tail.position
+
+
 async def large(replica):
     await replica.replicator.update("large", ORSet, lambda value: [value.add(n) for n in range(20_000)])
     await replica.replicator.checkpoint()
 
 
 @pytest.mark.slow
-async def test_a_large_state_is_not_written_again_for_a_small_change():
+async def test_a_large_state_is_not_written_again_for_a_small_change(monkeypatch):
+    monkeypatch.setattr("replication.keys.checkpoints.FEW_ENTRIES", 0)
     async with running() as a:
         await large(a)
         before = (await a.store.load_state("large")).body

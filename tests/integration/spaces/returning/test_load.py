@@ -1,0 +1,68 @@
+"""What a hub does for a lone write, for an idle device, and for a device that arrives while others write."""
+
+from dataclasses import replace
+
+import anyio
+import pytest
+
+from replication.core.forks.checksums import FACT_PREFIX
+from replication.engine import engine, write_queue
+from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, until
+
+pytestmark = pytest.mark.anyio
+
+
+async def test_checksums_wait_over_a_restart_and_are_stored_before_their_entries_go(tmp_path):
+    async with hub_in(tmp_path) as hub:
+        await admitted(hub, "acme")
+        async with hub.space("acme") as space:
+            await add(space.node, "pump")
+            await until(lambda: space.node._core.stable and space.node._engine._lane.is_idle)  # a round has passed
+            checksums = space.node._core.summary().checksums
+            assert any(checksums)
+            assert f"{FACT_PREFIX}0" not in await space.node.journal.store.remembered()
+    for is_compacted in False, True:
+        async with hub_in(tmp_path) as hub, hub.space("acme") as space:
+            assert bool(space.node.journal.store.floor) == is_compacted
+            assert space.node._core.summary().checksums == checksums
+            await until(lambda: space.node._core.stable)
+            await space.node.replicator.free_room()
+
+
+async def test_both_ends_rest_when_they_agree_and_a_silence_begins_when_the_connection_ends(tmp_path, monkeypatch):
+    monkeypatch.setattr(engine, "QUIET_ROUNDS", 10**5)
+    monkeypatch.setattr("replication.core.members.silence.MOMENTS_A_SUSPICION", 10**9)
+    settings = replace(QUICK, suspect_after_seconds=10**4, dead_after_seconds=10**5)
+
+    def rests(node):
+        return node._engine._ticks_at > node._engine._clock() + 3600 and node._core.stable == node._core.vector
+
+    async with hub_in(tmp_path, settings=settings) as hub:
+        [secret] = await admitted(hub, "acme", "ana")
+        async with hub.space("acme") as space:
+            async with device(hub, "acme", "ana", secret, settings=settings) as ana:
+                for item in "pump", "valve":
+                    await add(ana, item, replicas=2)
+                    await until(lambda: rests(ana) and rests(space.node))
+                left_at = ana._engine._clock()
+            await until(lambda: not space.node._engine.connected)
+            assert space.node._core.members(left_at)[1].age_seconds <= 0
+            await until(lambda: not rests(space.node))
+
+
+async def test_entries_queue_after_an_arrival_and_keep_their_space_awake(tmp_path, monkeypatch):
+    monkeypatch.setattr(write_queue, "GIVING_WAY_SECONDS", 3600)
+    async with hub_in(tmp_path) as hub:
+        [secret] = await admitted(hub, "acme", "ana")
+        async with device(hub, "acme", "ana", secret) as ana:
+            await add(ana, "pump", replicas=2)
+            [space], queue = hub._spaces._open.values(), hub._spaces.writes
+            await until(lambda: not queue._admitted)
+            queue._admitted.add("a writer whose turn does not end")
+            await add(ana, "valve")
+            await until(lambda: queue._waiting)
+            [visit] = space.visits
+            visit.active_at = anyio.current_time() - 3600
+            assert not space.is_resting()
+            queue._admit_after(0)
+            await ana.wait_until_held(2, PATIENCE)

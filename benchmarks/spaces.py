@@ -4,8 +4,9 @@
     python -m benchmarks.spaces --connected 500 5000
 
 The hub is `calliope hub serve` in a process of its own; its figures come from /proc, so this needs Linux. The devices
-are nodes on SQLite files in this process. Each space begins as a copy of one small journal, because writing 10,000
-journals would take most of the time. The exit code is 1 if an acknowledged write is missing after the kill.
+are nodes on SQLite files in this process; when all write at once, they run in several others. Each space begins as
+a copy of one small journal, because writing 10,000 journals would take most of the time.
+The exit code is 1 if an acknowledged write is missing after the kill.
 
 With --connected, the hub has its default settings, and each space is empty and has one idle `LightDevice`. The hub is
 stopped and started again, then killed and started again, and the devices return by themselves. Each time, three real
@@ -23,14 +24,16 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager
-from itertools import count
+from math import ceil
 from pathlib import Path
 from random import Random
 from statistics import median
 
 import anyio
 
+from benchmarks.busy_devices import PATIENCE_SECONDS, add, device, writing
 from calliope.runtime.recent import Recent
+from calliope.runtime.waking import Changes
 from calliope.stores.replica.log_state import new_node_log_id
 from crdts import ORSet, VersionVector
 from replication import Node, Settings
@@ -44,7 +47,8 @@ from replication.spaces.descriptors import raise_limit
 from replication.transports.websocket import WebSocketTransport
 from replication.transports.websocket_connection import WebSocketConnection
 
-PATIENCE_SECONDS = 120.0
+DEVICES_A_PROCESS = 50
+LONE_DEVICES, LONE_WRITES, LONE_SECONDS = 50, 10, 3.0
 HANDSHAKES_MAX = 100
 WORKING_COUNT = 3
 PROGRESS_SECONDS = 60.0
@@ -64,12 +68,6 @@ async def fill(folder: Path, space_count: int, device_count: int) -> list[str]:
             space.journal.parent.mkdir(parents=True)
             shutil.copyfile(first, space.journal)
         return [await registry.add_device(f"space-{number}", "device") for number in range(device_count)]
-
-
-async def add(node: Node, item: str, replicas: int = 2) -> None:
-    await node.replicator.update(
-        "items", ORSet, lambda items: items.add(item), replicas=replicas, timeout=PATIENCE_SECONDS
-    )
 
 
 @contextmanager
@@ -103,12 +101,6 @@ async def report(title: str, process_id: int, seconds: float) -> None:
     )
 
 
-def device(folder: Path, number: int, secret: str) -> Node:
-    journal = folder / f"device-{number}.db"
-    options = {"replica_id": "device", "cluster": f"space-{number}", "secret": secret}
-    return Node.open(journal, mark_file=journal.with_suffix(".mark"), **options)  # type: ignore[arg-type]
-
-
 async def seconds_to_wake(node: Node, address: str) -> float:
     began = time.perf_counter()
     node.add_peer(address)
@@ -116,21 +108,45 @@ async def seconds_to_wake(node: Node, address: str) -> float:
     return time.perf_counter() - began
 
 
-async def write_until_killed(devices: list[Node], process: "subprocess.Popen[str]") -> list[set[str]]:
-    """Let devices write, kill the hub after five writes for each on average, and return the acknowledged ones."""
-    acknowledged: list[set[str]] = [set() for _ in devices]
+async def report_lone_writes(devices: list[Node], process_id: int, seconds: float) -> None:
+    """Let each device write every few seconds. All upkeep between the writes counts."""
+    process, began = Path("/proc", str(process_id)), anyio.current_time()
+    before, pause = cpu_seconds(process), min(LONE_SECONDS, seconds)
+    for number, node in enumerate(devices * LONE_WRITES, 1):
+        await add(node, f"lone {number}")
+        await anyio.sleep_until(began + number * pause / len(devices))
+    cost = 1000 * (cpu_seconds(process) - before) / (LONE_WRITES * len(devices))
+    print(f"lone writes: {len(devices)} devices write every {pause:g} s; {cost:.1f} ms of CPU for each", flush=True)
 
-    async def write(node: Node, items: set[str]) -> None:
-        for number in count():
-            await add(node, str(number))
-            items.add(str(number))
-            if sum(map(len, acknowledged)) >= 5 * len(devices):  # a hub at full load wakes spaces slowly
-                process.kill()
-                tasks.cancel_scope.cancel()
 
-    async with anyio.create_task_group() as tasks:
-        for node, items in zip(devices, acknowledged, strict=True):
-            tasks.start_soon(write, node, items)
+async def write_until_killed(
+    folder: Path, secrets: list[str], hub: "subprocess.Popen[str]", address: str, seconds: float
+) -> list[set[str]]:
+    """Let devices wake their spaces and write without a pause. Kill the hub, and return the acknowledged writes."""
+    acknowledged: list[set[str]] = [set() for _ in secrets]
+    process, waits, wrote = Path("/proc", str(hub.pid)), [], Changes()
+
+    def note(number: int, item: str) -> None:
+        if not acknowledged[number]:
+            waits.append(time.monotonic() - began)
+        acknowledged[number].add(item)
+        wrote.announce()
+
+    await anyio.sleep(seconds)  # the spaces close
+    async with writing(folder, secrets, address, ceil(len(secrets) / DEVICES_A_PROCESS), note):
+        began = time.monotonic()
+        while not all(acknowledged):
+            await wrote.next().wait()
+        earlier = sum(map(len, acknowledged))
+        times = f"half are served after {median(waits):.1f} s, all after {max(waits):.1f} s and {earlier:,} writes"
+        print(f"waking: {len(secrets):,} busy devices connect at once; {times}", flush=True)
+        began, before = time.monotonic(), cpu_seconds(process)
+        await anyio.sleep(4 * seconds)
+        await wrote.next().wait()
+        writes, used = sum(map(len, acknowledged)) - earlier, cpu_seconds(process) - before
+        rate = writes / (time.monotonic() - began)
+        print(f"writing: {rate:.0f} writes/s, {1000 * used / writes:.1f} ms of CPU for each", flush=True)
+        hub.kill()
     return acknowledged
 
 
@@ -151,7 +167,10 @@ async def measure(folder: Path, spaces: int, active: int, woken: int, seconds: f
         await report(f"{spaces:,} closed spaces", process.pid, seconds)
         async with AsyncExitStack() as stack:
             devices = [await stack.enter_async_context(device(folder, n, secrets[n])) for n in range(active)]
-            for node in devices:
+            for node in devices[:LONE_DEVICES]:
+                await seconds_to_wake(node, address)
+            await report_lone_writes(devices[:LONE_DEVICES], process.pid, seconds)
+            for node in devices[LONE_DEVICES:]:
                 await seconds_to_wake(node, address)
             await report(f"{active:,} of them with an idle device", process.pid, seconds)
             times = []
@@ -160,10 +179,7 @@ async def measure(folder: Path, spaces: int, active: int, woken: int, seconds: f
                     times.append(1000 * await seconds_to_wake(node, address))
             print(f"wake a space and write to it: median {median(times):.0f} ms, longest {max(times):.0f} ms")
             await report(f"after {woken:,} more were opened and left", process.pid, seconds)
-            began = time.monotonic()
-            acknowledged = await write_until_killed(devices, process)
-            served = sum(map(bool, acknowledged))
-            print(f"all write without a pause for {time.monotonic() - began:.0f} s: {served:,} of them are served")
+        acknowledged = await write_until_killed(folder, secrets[:active], process, address, seconds)
     missing = await missing_count(folder, acknowledged)
     print(f"after a kill, {missing} of {sum(map(len, acknowledged)):,} acknowledged writes are missing")
     async with Registry.open(folder / "hub") as registry:

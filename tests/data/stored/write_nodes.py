@@ -25,7 +25,8 @@ async def write(url: str, mark_file: Path) -> None:
         for _ in range(3):
             await node.replicator.update("visits", GCounter, GCounter.increment)
         await guest.replicated_event_stream("guests", Arrived, replica_id="berlin").persist(Arrived("Zoë"))
-        await anyio.sleep(3)  # a gossip round stores the checksums
+        await anyio.sleep(3)  # the node notices the guest's entry
+        await node.replicator.checkpoint()  # stores the checksums
 
 
 if __name__ == "__main__":

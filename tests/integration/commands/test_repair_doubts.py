@@ -1,6 +1,5 @@
 """`calliope repair` writes only what is certain, and saves and reports the rest."""
 
-
 from datetime import timedelta
 from functools import partial
 from pathlib import Path

@@ -63,12 +63,10 @@ async def until(is_true):
 
 
 async def compact(node):
-    """Drop all operations from the log. Like a node, wait for the gossip round that stores their checksums."""
+    """Drop all operations from the log. The checkpoint stores their checksums."""
     store = node.journal.store
-    with anyio.fail_after(LONG):
-        while Checksums(await store.remembered(), head := store.log_tail.position).recalled_through < head:  # noqa: ASYNC110 - a fact has no event
-            await anyio.sleep(0.01)
     await node.replicator.checkpoint()
+    assert Checksums(await store.remembered(), store.checkpoint).recalled_through == store.checkpoint
     await store.forget_operations(through=store.checkpoint)
     assert store.floor == store.vector
 

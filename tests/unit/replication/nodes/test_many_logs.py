@@ -1,5 +1,6 @@
 """Ended logs do not slow down writes on other keys, and a node warns before there are too many."""
 
+import asyncio
 from zlib import crc32
 
 import pytest
@@ -55,10 +56,15 @@ async def test_a_write_does_not_go_through_all_logs(opened, monkeypatch):
     async with opened("a"), opened("b", "a") as node:
         await write(node, 2)
         monkeypatch.setattr(LargeVector, "_counters", property(lambda large: walks.append(1) or whole.fget(large)))
-        for _ in range(30):
-            await write(node, 2)
+        loop = asyncio.get_running_loop()
+        now, real_time = loop.time(), loop.time
+        with monkeypatch.context() as patch:
+            # Gossip rounds and the sync status go through all logs. Their timers stand still with the loop's clock.
+            patch.setattr(loop, "time", lambda: max(now, real_time() - LONG))  # a hang still times out
+            for _ in range(30):
+                await write(node, 2)
         assert isinstance(node.journal.store.vector, LargeVector)
-        assert len(walks) < 30  # a gossip round may come between
+        assert len(walks) < 30  # a timer that was already due runs once
 
 
 @pytest.mark.slow

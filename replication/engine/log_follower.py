@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Sequence
 
+from calliope.runtime.waking import Changes
 from calliope.stores.replica_store import LogPage, ReplicaStore
 from calliope.stores.versioned import LogEntry
 from crdts.causality.version_vector import NOTHING_SEEN
@@ -29,6 +30,7 @@ class LogFollower:
         self.position = store.log_tail.position
         self._store = store
         self._on_entries = on_entries
+        self._advances = Changes()
 
     async def earlier(self, after: int) -> AsyncIterator[Sequence[LogEntry]]:
         """Yield the entries from after a log position up to `position`, in pages."""
@@ -54,6 +56,12 @@ class LogFollower:
             entries = tail.after(self.position)
             self.position = tail.position
             self._on_entries(entries)
+            self._advances.announce()
+
+    async def wait_until_reported(self, page: LogPage) -> None:
+        """Return when the entries of a page were reported. A read can see a commit before the store announces it."""
+        while page.entries and self.position < page.through:
+            await self._advances.next().wait()
 
     def page(self, read: Read) -> LogPage | None:
         """Return the entries that a peer lacks, or None if they are not all in memory.
@@ -81,3 +89,4 @@ class LogFollower:
         if page.through > self.position:
             self.position = page.through
             self._on_entries([(page.through, entry) for entry in page.entries])
+            self._advances.announce()

@@ -4,8 +4,10 @@ import errno
 import shutil
 from contextlib import closing
 
+import anyio
 import pytest
 
+from calliope.retention.replicated.whole_log import WholeLog
 from crdts import BoundedCounter, PNCounter
 from replication import Node
 from replication.restarts import log_count, mark_file
@@ -65,6 +67,35 @@ async def steps_of_both(watch, home):
 async def test_one_log_lasts_over_online_and_offline_restarts(watch, home):
     assert len({await walk(watch(*peers), 1) for peers in ([home], [], [], [home], [], [home])}) == 1
     assert await steps_of_both(watch, home) == [6, 6]
+
+
+@pytest.mark.slow
+async def test_the_log_lasts_if_a_read_for_a_peer_sees_a_commit_before_it_is_announced(watch, home, monkeypatch):
+    log_id = await walk(watch(), 1)  # after the restart, this entry must be read from the store
+    written, was_read, unannounced = anyio.Event(), anyio.Event(), []
+    read_log = WholeLog.read_log
+
+    async def read_after_the_write(log, **arguments):
+        await written.wait()
+        page = await read_log(log, **arguments)
+        if len(page.entries) == 2:
+            was_read.set()
+        return page
+
+    monkeypatch.setattr(WholeLog, "read_log", read_after_the_write)
+    with anyio.fail_after(LONG):
+        async with watch(home) as node:
+            tail = node.journal.store.log_tail
+            with monkeypatch.context() as patch:
+                patch.setattr(tail, "publish", unannounced.extend)
+                await walk_on(node, 1)
+                written.set()
+                await was_read.wait()
+                await anyio.sleep(0.5)  # time for the acknowledgement of an entry that was sent too early
+            tail.publish(unannounced)
+            await node.wait_until_held(2, LONG)
+            assert await walk_on(node, 1) == log_id
+    assert await steps_of_both(watch, home) == [3, 3]
 
 
 @pytest.mark.slow

@@ -215,5 +215,6 @@ async def test_a_call_is_repeated_only_so_often_and_for_the_named_errors(errors,
 async def test_a_call_that_has_read_a_group_raises_its_original_error() -> None:
     check, groups = failing_at(1), Source.of(1, 2).group_by(bool)
     totals = groups.map_async(lambda group: group.elements.run_for_each(check), 2, attempts=3, clock=RushingClock())
-    with pytest.raises(ConnectionError, match="the group True supports only one run"):
+    with pytest.raises(ConnectionError) as caught:
         await totals.run_drain()
+    assert "the group True supports only one run" in caught.value.__notes__[0]

@@ -15,11 +15,10 @@ Two details matter:
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
 from itertools import chain
 from typing import Any, TypeVar
 
-from calliope.flow.demand import Demand, Supplier, pull
+from calliope.flow.demand import Demand, Supplier
 from calliope.flow.inlet import Inlet, Open, Stage
 from calliope.flow.operators.origins import IterableInlet
 
@@ -40,9 +39,9 @@ class FusedInlet(Supplier[T]):
 
     def __init__(self, upstream: Inlet[Any]) -> None:
         self._upstream = upstream
-        self._read: Callable[[int, Demand], Any] = (
-            upstream.read if isinstance(upstream, IterableInlet) else partial(pull, upstream)
-        )
+        self._read: Callable[[int, Demand], Any] | None = None  # chosen once: a live element is a chunk by itself
+        if isinstance(upstream, Supplier):
+            self._read = upstream.read if isinstance(upstream, IterableInlet) else upstream.supply
         self._transforms: list[Transform] = []
         self._stop = Stop()
         self._whole = False
@@ -56,7 +55,7 @@ class FusedInlet(Supplier[T]):
     async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the results of the next elements."""
         while not self._ended:
-            chunk = await self._read(limit, demand)
+            chunk = await (self._upstream.pull(limit) if self._read is None else self._read(limit, demand))
             if not chunk:
                 self._ended = True
             elif elements := self._draw(chunk):

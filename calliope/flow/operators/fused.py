@@ -40,8 +40,10 @@ class FusedInlet(Supplier[T]):
     def __init__(self, upstream: Inlet[Any]) -> None:
         self._upstream = upstream
         self._read: Callable[[int, Demand], Any] | None = None  # chosen once: a live element is a chunk by itself
-        if isinstance(upstream, Supplier):
-            self._read = upstream.read if isinstance(upstream, IterableInlet) else upstream.supply
+        if isinstance(upstream, IterableInlet):
+            self._read = upstream.read
+        elif isinstance(upstream, Supplier):
+            self._read = upstream.supply
         self._transforms: list[Transform] = []
         self._stop = Stop()
         self._whole = False

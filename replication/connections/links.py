@@ -132,7 +132,7 @@ class Links:
         self._pauses: dict[str, _Pause] = {}
         self._hurried_at = -inf
         self._dropped: set[str] = set()
-        self._is_resting = False
+        self.is_resting = False
         self._dialled: dict[str, anyio.CancelScope] = {address: anyio.CancelScope() for address in addresses}
         self._group: TaskGroup | None = None
         self._complaints = Complaints(_log, clock.now)
@@ -167,7 +167,7 @@ class Links:
         self._sought.pop(address, None)
         if address in self._dialled:
             return True
-        if len(self._dialled) >= ADDRESSES_MAX or address == self._transport.address or self._is_resting:
+        if len(self._dialled) >= ADDRESSES_MAX or address == self._transport.address or self.is_resting:
             return False
         self._dialled[address] = scope = anyio.CancelScope()
         if self._group is not None:
@@ -255,7 +255,7 @@ class Links:
 
     def rest(self) -> None:
         """Stop dialling all addresses."""
-        self._is_resting = True
+        self.is_resting = True
         for scope in self._dialled.values():
             scope.cancel()
 

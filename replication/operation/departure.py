@@ -21,6 +21,7 @@ from replication.complaints import printable
 from replication.core.replica import MemberReport, ReplicaCore
 from replication.engine.engine import Engine
 from replication.errors import HandoverError, WriteRefusedError
+from replication.operation.file_waits import FileWaits
 from replication.operation.waits import reach_other_processes
 from replication.personal.exchange import KeyExchange
 from replication.personal.handover import KeyHandover
@@ -52,6 +53,7 @@ class Departure:
         self._keys: KeyHandover | None = None  # while this replica is leaving
         self._checked: VersionVector | None = None  # once the core is leaving, which cannot be called off
         self._reopen: Callable[[], None]
+        self.files: FileWaits | None = None
         self._position = 0
         self._has_left = False
         self._removed = anyio.Event()
@@ -119,15 +121,23 @@ class Departure:
         """Refuse writes and hand everything over. Accept writes again if the core has not begun to leave."""
         self._begin(keys)
         try:
-            with anyio.CancelScope(deadline=max(deadline, anyio.current_time() + LOOK_SECONDS)):
+            limit = max(deadline, anyio.current_time() + LOOK_SECONDS)
+            with anyio.CancelScope(deadline=limit) as draining:
                 await self._journal.gate.drained()
                 await reach_other_processes(self._store)
+            if draining.cancelled_caught:
+                return
+            if self.files is not None and self._checked is None and (reason := await self.files.hand_over(deadline)):
+                raise HandoverError(self._core.replica_id, reason)
+            with anyio.CancelScope(deadline=limit):
                 await self._hand_over(keys, deadline, abandon_keys=abandon_keys)
         finally:
             if self._checked is None and not self._core.is_removed:
                 self._keys = None
                 keys.hold_back(is_leaving=False)
                 self._reopen()
+                if self.files is not None:
+                    self.files.stay()
 
     def _begin(self, keys: KeyHandover) -> None:
         if self._keys is None:

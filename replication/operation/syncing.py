@@ -98,6 +98,28 @@ class Syncing:
             await self._wait(partial(self._send, target, met), lambda: self._delivered(target), call)
         await self._confirmations.save()
 
+    def patience(self) -> Callable[[bool], bool]:
+        """Dial now. Return a function that is told whether a wait gets anywhere, and says whether to wait for peers."""
+        links, moved_at = self._links, anyio.current_time()
+        call = _Call(inf, has_begun=False, dialled_at=links.dial_now())
+
+        def may_connect(is_moving: bool) -> bool:  # noqa: FBT001 - a callback
+            nonlocal moved_at
+            if is_moving or self._is_queued():
+                call.has_begun, moved_at = True, anyio.current_time()
+            elif not self._listens and self._has_tried_all(call):
+                return False
+            return anyio.current_time() < moved_at + PATIENCE_SECONDS
+
+        return may_connect
+
+    def _has_tried_all(self, call: _Call) -> bool:
+        links = self._links
+        if links.connections:
+            return links.connections.keys() <= self._engine.connected and not links.unanswered()
+        has_address = links.addresses or any(member.address for member in self._engine.members()[1:])
+        return links.is_resting or not has_address or self._has_failed_everywhere(call)
+
     async def _wait(
         self, step: Callable[[float], Awaitable[None]], progress: Callable[[], object], call: _Call
     ) -> None:

@@ -31,6 +31,8 @@ from replication.core.messages import (
     SnapshotChunk,
     SnapshotRequest,
 )
+from replication.engine.files import messages as of_files
+from replication.engine.files.file import id_of, is_id
 from replication.errors import MalformedMessageError, PeerRefusedError
 from replication.identifiers import checked_log_id
 from replication.transports.handshake import GREETING_BYTES_MAX, Handshake, identity
@@ -250,3 +252,25 @@ def test_endless_nesting_is_malformed():
     for opening in (b"\x91", b"\x81", b"\x81\xa1a"):
         for before in (b"", b"\x92\xa3ack", b"\x92\xa7entries\x91", b"\x96\xa8snapshot"):
             assert not decodes_or_says_so(bytes((wire.FORMAT,)) + before + opening * 100_000)
+
+
+file_ids = st.builds(id_of, st.integers(0, 2**32), st.binary(min_size=32, max_size=32).map(bytes.hex))
+file_messages = st.one_of(
+    st.builds(of_files.Report, st.dictionaries(file_ids, st.integers(0, 15), max_size=3), st.booleans()),
+    st.builds(
+        of_files.Read, file_ids, st.integers(0, 2**32), st.integers(1, 999), st.binary(), is_answer=st.booleans()
+    ),
+    st.builds(of_files.Check, file_ids, st.integers(0, 15)),
+)
+
+
+@given(file_messages, st.integers(1, 120), st.binary(max_size=4) | st.sampled_from([b"/", b"../", b"\n", b"\xdf\xff"]))
+def test_an_altered_message_about_files_is_malformed_or_names_only_ids(message, place, other):
+    data = of_files.encode(message)
+    assert of_files.decode(data) == message
+    for altered in (data[:place] + other, data[:place] + other + data[place + len(other) :]):
+        try:
+            decoded = of_files.decode(altered)
+        except MalformedMessageError:
+            continue
+        assert all(map(is_id, decoded.states if isinstance(decoded, of_files.Report) else [decoded.id]))

@@ -1,0 +1,145 @@
+"""`FileUpkeep`: runs the files of a node. It starts no task and reads no record until the node has to do with files."""
+
+import logging
+from contextlib import suppress
+from pathlib import Path
+
+import anyio
+from anyio.abc import TaskGroup
+
+from calliope.errors import JournalClosedError, JournalError
+from calliope.runtime.waking import Changes
+from calliope.stores.replica_store import ReplicaStore
+from replication.core.replica import ReplicaCore
+from replication.engine.files.collecting import Collector
+from replication.engine.files.exchange import Exchange
+from replication.engine.files.stock import Stock
+from replication.keys.following.mirror import Mirror
+from replication.keys.replicator import Replicator
+
+RECORDS = "calliope:record:"
+
+LOOK_SECONDS = 2.0
+"""How often confirmations are stored and unused files are looked at …"""
+
+LOOK_FILES = 5000
+"""… and for each this many unused files, the pause is as long again."""
+
+_log = logging.getLogger("calliope.replication")
+
+
+class FileUpkeep:
+    """Connects the stock, the exchange and the collector with the records of a node.
+
+    Attributes:
+        arrivals: wakes the callers that wait for a file.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        replicator: Replicator,
+        store: ReplicaStore,
+        core: ReplicaCore,
+        activity: Changes,
+        *,
+        keeps: bool,
+        writes: bool,
+    ) -> None:
+        self.stock = Stock(folder, owes=writes and core.hub != core.replica_id)
+        self.stock.on_change = self._note_change
+        self.collector = Collector(self.stock, store, core.settings.keep_unused_files_seconds)
+        is_member = core.peer_reports.is_member
+        self.exchange = Exchange(self.stock, is_member, self.start, self.catch_up, activity.announce, keeps=keeps)
+        self.arrivals: dict[str, Changes] = {}
+        self._replicator, self._core, self._activity, self._writes = replicator, core, activity, writes
+        self._mirror: Mirror | None = None
+        self._has_scanned = self._is_closed = False
+        self._failure = ""
+        self._looking = anyio.Lock()
+
+    async def open(self, tasks: TaskGroup) -> None:
+        """Read the folder. Call it before the replicator follows the log."""
+        self._tasks = tasks
+        if self.stock.folder.path.exists():
+            await self.stock.load()
+            await self.collector.load()
+        keys = self._replicator._keys  # noqa: SLF001 - not for users
+        keys.on_entry, keys.on_snapshot = self.collector.search, self.collector.repeat_third_step
+
+    @property
+    def has_started(self) -> bool:
+        """Whether this node has to do with files."""
+        return self._mirror is not None
+
+    def start(self) -> None:
+        """Begin to follow the records, unless that was done or the node is closed."""
+        if self._mirror is None and not self._is_closed:
+            mirror = self._mirror = self._replicator.mirror(RECORDS, self.stock)
+            self._tasks.start_soon(lambda: mirror.run(rest_seconds=0.05))
+            self._tasks.start_soon(self._keep_looking)
+
+    def check_open(self) -> None:
+        """Raise if the node is closed."""
+        if self._is_closed:
+            raise JournalClosedError("this node is closed; use it inside the block of Node.open")
+
+    async def catch_up(self) -> None:
+        """Let the stock see all records and removals of members so far, if it follows them."""
+        if self._mirror is None:
+            return
+        self.check_open()
+        await self._mirror.catch_up()
+        stock = self.stock
+        if not self._has_scanned:
+            self._has_scanned = True
+            for file_id in self.exchange.puller.wanted | stock.owed:
+                self.exchange.note_change(file_id)
+        if not all(map(self._core.peer_reports.is_member, stock.keepers)):  # it may have had the only other copy
+            stock.keepers.clear()
+            stock.mark(stock.held, is_unsent=True)
+
+    async def unsynced_keys(self, prefix: str) -> set[str]:
+        """Return the keys of the records that have an unsent file."""
+        await self.catch_up()
+        owed = self.stock.owed
+        records = self.stock.by_key.items() if owed else ()
+        return {key for key, ids in records if key.startswith(prefix) and not owed.isdisjoint(ids)}
+
+    async def look(self) -> None:
+        """Collect, and store the confirmations. An error is logged once."""
+        core = self._core
+        try:
+            async with self._looking:
+                if not self._has_scanned or self.stock.keepers:
+                    await self.catch_up()
+                if core.snapshot_progress is None:  # first, because it frees the room that marks may need
+                    await self.collector.collect(core.tidied if self._writes else core.vector, self.catch_up)
+                await self.stock.save_marks()
+            self._failure = ""
+        except JournalClosedError:
+            raise
+        except JournalError as error:
+            if self._failure != type(error).__name__:
+                _log.warning("unused files are not deleted, or confirmations not stored; retrying: %s", error)
+            self._failure = type(error).__name__
+
+    def close(self) -> None:
+        """Refuse further calls."""
+        self._is_closed = True
+
+    async def _keep_looking(self) -> None:
+        pause = min(LOOK_SECONDS, max(self._core.settings.keep_unused_files_seconds, 0.1))
+        with suppress(JournalClosedError):
+            while True:
+                await self.look()
+                await anyio.sleep(pause * (1 + len(self.stock.unused) / LOOK_FILES))
+
+    def _note_change(self, file_id: str) -> None:
+        if file_id not in self.stock.unused:
+            self.collector.spare(file_id)
+        if self._has_scanned:  # what the first scan finds is no news
+            self.exchange.note_change(file_id)
+        if file_id in self.arrivals:
+            self.arrivals[file_id].announce()
+        self._activity.announce()

@@ -1,0 +1,178 @@
+"""`Files`: what `node.files` offers."""
+
+import io
+import os
+from collections.abc import AsyncIterable, AsyncIterator, Iterable
+from contextlib import ExitStack, suppress
+from inspect import iscoroutinefunction
+from math import inf
+from pathlib import Path
+from typing import IO, Any, TypeAlias
+
+import anyio
+from anyio import to_thread
+
+from calliope.errors import JournalError, StorageFullError
+from calliope.journal import Journal
+from replication.engine.files.file import FILE_BYTES_MAX, File, checked_file
+from replication.engine.files.folder import Draft
+from replication.engine.files.messages import HAS, KEEPS, Check
+from replication.errors import ConnectionLostError, FileUnavailableError, QuorumTimeoutError
+from replication.keys.arguments import checked_timeout_or_none
+from replication.operation.file_upkeep import FileUpkeep
+from replication.operation.file_waits import FileWaits
+
+Content: TypeAlias = bytes | bytearray | memoryview | str | os.PathLike[str] | IO[bytes] | AsyncIterable[bytes]
+
+_BLOCK_BYTES = 2**20
+
+
+class Files:
+    """The files of a node, which its records refer to. Get it from `node.files`."""
+
+    def __init__(self, upkeep: FileUpkeep, waits: FileWaits, journal: Journal, replica_id: str) -> None:
+        self._upkeep, self._waits, self._journal, self._replica_id = upkeep, waits, journal, replica_id
+        self._exchange, self._stock = upkeep.exchange, upkeep.stock
+
+    async def add(self, source: Content, *, name: str | None = None) -> File:
+        """Copy bytes durably to this node, also offline. They are sent once a record has the result.
+
+        Args:
+            source: bytes, a path, a binary stream, or an async iterable of bytes.
+            name: a name for people. None: the last part of the path, or no name.
+
+        Raises:
+            TypeError, ValueError: an argument is invalid, or there are more than 4 GiB.
+            OSError: the source cannot be read.
+            StorageFullError, StorageError: there is no room, or the disk has failed.
+            ReadOnlyJournalError: this node is a reader.
+
+        An error or a cancellation leaves no part of the file.
+        """
+        if not isinstance(name, str | None):
+            raise TypeError(f"name must be a text or None, not {name!r:.100}")
+        self._start()
+        stock, draft = self._stock, self._stock.folder.draft()
+        with self._journal.gate, ExitStack() as stack:
+            if isinstance(source, str | os.PathLike):
+                name = Path(source).name if name is None else name
+                source = stack.enter_context(io.FileIO(source))
+            try:
+                await self._copy(source, draft)
+                self._upkeep.collector.spare(draft.id)
+                await stock.place(draft, is_unsent=stock.owes)
+                await self._upkeep.collector.save()
+            except BaseException:
+                with anyio.CancelScope(shield=True), suppress(JournalError):  # the next start deletes it too
+                    await stock.on_disk(draft.drop)
+                raise
+        return File(draft.id, name or "")
+
+    async def fetch(self, file: File, timeout: float | None = None) -> Path:
+        """Return the path of the verified bytes, only for reading. Download them if they are not here.
+
+        Args:
+            file: a value from a record.
+            timeout: how many seconds to wait at most, also for a member that has the file. None: wait as long as bytes
+                arrive, and give up if no member that can be reached has the file.
+
+        Raises:
+            FileUnavailableError: it cannot be downloaded now. The next call continues with what has arrived.
+            StorageError: the disk has failed.
+        """
+        file_id, seconds = checked_file(file).id, checked_timeout_or_none(timeout)
+        deadline = inf if seconds is None else anyio.current_time() + seconds
+        self._start()
+        if not await self._stock.verify(file_id) and (reason := await self._waits.fetch(file_id, deadline)):
+            raise FileUnavailableError(f"the file {file.name or file_id!r:.200} is not on this node: {reason}")
+        return self._stock.folder.path / file_id
+
+    def has(self, file: File) -> bool:
+        """Return whether a file is on this node. Only `fetch` verifies its bytes."""
+        return checked_file(file).id in self._stock.held
+
+    async def missing(self) -> set[str]:
+        """Return the ids of the files that records refer to, and that are not on this node."""
+        self._start()
+        await self._upkeep.catch_up()
+        return set(self._stock.missing)
+
+    async def evict(self, files: Iterable[File]) -> None:
+        """Delete this node's copy of each file that a member who keeps files has, and verifies now. The others stay.
+
+        Raises:
+            QuorumTimeoutError: no such member answers. An earlier confirmation is not enough: disks can be lost.
+            ValueError: this node keeps all files.
+        """
+        if not isinstance(files, Iterable):
+            raise TypeError(f"files must be a list of Files, not {files!r:.100}")
+        stock, ids = self._stock, {checked_file(file).id for file in files}
+        if self._exchange.keeps:
+            raise ValueError("this node keeps all files, and other members rely on that; see keep_files")
+        self._start()
+        for file_id in ids & stock.held:
+            if await self._is_kept(file_id):
+                await stock.delete(file_id, lambda each: each not in stock.unsent)
+
+    def _start(self) -> None:
+        self._upkeep.check_open()
+        self._upkeep.start()
+
+    async def _is_kept(self, file_id: str) -> bool:
+        if not (reason := await self._waits.meet_keeper(inf)):
+            needed = KEEPS if file_id in self._stock.used else HAS
+            try:
+                for peer in self._exchange.keepers:
+                    if (await peer.ask(Check(file_id))).state & needed:
+                        return True
+            except ConnectionLostError as error:
+                reason = str(error)
+            else:
+                return False
+        raise QuorumTimeoutError(2, {self._replica_id}, [reason])
+
+    async def _copy(self, source: Any, draft: Draft) -> None:
+        stock = self._stock
+        if isinstance(source, bytes | bytearray | memoryview):
+            source = io.BytesIO(source)
+        if isinstance(source, io.TextIOBase) or not (hasattr(source, "read") or isinstance(source, AsyncIterable)):
+            raise TypeError(f"source must be bytes, a path, a binary stream or an async iterable, not {source!r:.100}")
+        self._check_room(draft, _known_size(source))
+        await stock.on_disk(stock.folder.create)
+        async for block in _blocks(source):
+            if not isinstance(block, bytes | bytearray):
+                raise TypeError(f"source must give bytes, not {block!r:.100}; nothing was added")
+            self._check_room(draft, len(block))
+            await stock.on_disk(draft.write, block)
+        if not draft.size:
+            await stock.on_disk(draft.write, b"")
+
+    def _check_room(self, draft: Draft, more: int) -> None:
+        size, folder = draft.size + more, self._stock.folder
+        if size > FILE_BYTES_MAX:
+            raise ValueError(f"a file must have at most {FILE_BYTES_MAX:,} bytes, not {size:,}; nothing was added")
+        if self._stock.byte_count + size > self._exchange.puller.quota():
+            raise StorageFullError(f"the space has no room for a file of {size:,} bytes; raise its limit")
+        with folder.storage_errors():
+            if not folder.has_room(more):
+                raise StorageFullError(f"{size:,} bytes would take the room in {folder.path} that records need")
+
+
+def _known_size(source: Any) -> int:
+    """Return how many bytes a stream has left, if it can say that without reading them; otherwise 0."""
+    if not isinstance(source, io.FileIO | io.BytesIO | io.BufferedReader | io.BufferedRandom) or not source.seekable():
+        return 0
+    start, end = source.tell(), source.seek(0, os.SEEK_END)
+    return end - source.seek(start)
+
+
+async def _blocks(source: Any) -> AsyncIterator[bytes]:
+    if hasattr(source, "read"):  # first, because iterating over a stream gives lines of any length
+        read = source.read
+        while block := await (
+            read(_BLOCK_BYTES) if iscoroutinefunction(read) else to_thread.run_sync(read, _BLOCK_BYTES)
+        ):
+            yield block
+    else:
+        async for block in source:
+            yield block

@@ -79,6 +79,7 @@ nav:
   - Learn more:
       - learn/crdt-tutorial.md
       - learn/examples.md
+      - learn/from-akka.md
       - learn/when-not-to-use.md
   - Store events:
       - events/event-streams.md

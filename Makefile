@@ -40,7 +40,7 @@ PYTEST = $(BIN)/python $(RUN_TESTS)
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools lowest older desktop windows platforms bench lock clean
+.PHONY: demo notebooks test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools lowest older desktop windows platforms bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/pyvenv.cfg:
@@ -73,6 +73,9 @@ $(VENV)-windows/.ready: $(LOCK) tests/windows/set_up.sh
 DEMO_EXTRA = $(if $(findstring --store,$(ARGS)),unit-tests,cli)
 demo: $(VENV)/.has-$(DEMO_EXTRA) $(if $(findstring --input,$(ARGS)),$(VENV)/.has-logs)  ## disconnect, kill, heal and compare three replica processes; ARGS="--input FILE …"
 	$(BIN)/python -m examples.demo $(ARGS)
+
+notebooks: $(VENV)/.has-jupyter  ## open the notebooks in JupyterLab
+	$(BIN)/jupyter-lab notebooks $(ARGS)
 
 # Quick tests only compute, and each further worker would collect them all again.
 test: WORKERS = 2
@@ -149,7 +152,7 @@ bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against p
 
 lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets install
 	$(BIN)/python $(INSTALL) uv
-	$(COMPILE) --extra dev --extra bench --extra docs --extra desktop-tests --output-file $(LOCK)
+	$(COMPILE) --extra dev --extra bench --extra docs --extra desktop-tests --extra jupyter --output-file $(LOCK)
 	$(COMPILE) --extra unit-tests --resolution lowest-direct --output-file $(LOWEST)
 	$(COMPILE) --extra sql --extra cli --extra testing tests/older_project.txt --output-file $(OLDER)
 

@@ -20,6 +20,9 @@ FORMAT = NEWEST_VERSION
 STORED_FORMAT = 1
 """The first byte of a message that a journal stores. It does not change with the protocol version."""
 
+OF_FILES = b"\xf1"
+"""Begins a message of `replication.engine.files`. No message of the core begins so."""
+
 MESSAGE_BYTES_MAX = 96 * 1024 * 1024
 """A change can have 64 MiB, in addition to its identifiers and metadata."""
 

@@ -158,7 +158,11 @@ def _keys_of_several(dots: dict[Any, Dots]) -> list[Any]:
 
 
 class DotValues:
-    """Dot -> value. A dot that the owner's version covers, but that is missing here, was overwritten or reset."""
+    """Dot -> value. A dot that the owner's version covers, but that is missing here, was overwritten or reset.
+
+    Attributes:
+        values: a dict from dot to value, so `store.values.values()` has the values. Its order differs between replicas.
+    """
 
     __slots__ = ("values",)
 

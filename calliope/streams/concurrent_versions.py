@@ -106,7 +106,8 @@ class ConcurrentVersions(Collection[RecordedEvent[E]], Generic[E]):
         """Persist an event that replaces all of these, and that is then the latest on every replica.
 
         Events that arrive meanwhile are concurrent to it, and the reply reports them. To fail if this journal has
-        received other events, pass `expected_version`.
+        received other events, pass `expected_version`. In a live query, always pass the last record's
+        `sequence_number` as that: the query replays old conflicts, and resolving one again overwrites later edits.
 
         Args:
             events: the stream, as a handle of the replica that resolves.

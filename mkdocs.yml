@@ -210,4 +210,5 @@ nav:
   - How it works:
       - internals/how-the-journal-works.md
       - internals/how-replication-works.md
+      - internals/the-path-of-one-update.md
       - internals/how-keys-stay-small.md

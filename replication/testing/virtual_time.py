@@ -32,20 +32,10 @@ class VirtualTime:
         self._asked += 1
         heappush(self._actions, (moment if moment > self.now else self.now, self._asked, action, arguments))
 
-    def run_next(self, until: float) -> bool:
-        """Run the next action that is due until a certain time; return whether there was one."""
-        if not self._actions or self._actions[0][0] > until:
-            self.now = max(self.now, until)
-            return False
-        self.now, _, action, arguments = heappop(self._actions)
-        self.steps += 1
-        action(*arguments)
-        return True
-
     def run_until(self, until: float) -> None:
         """Run all actions that are due until a certain time, and set the time to it."""
         actions = self._actions
-        while actions and actions[0][0] <= until:  # as `run_next`, which would cost a call for each action
+        while actions and actions[0][0] <= until:
             self.now, _, action, arguments = heappop(actions)
             self.steps += 1
             action(*arguments)

@@ -78,11 +78,6 @@ def offsets_proof_for(payload_type: Any) -> Proof:
     return _proof_of_type(payload_type, _Known(_is_filled_by_decoding_alone, _keeps_its_offset, {}))
 
 
-def payload_proof_for(payload_type: Any) -> Proof:
-    """Return the proof that a payload describes its value exactly, whatever code of a class runs when it is decoded."""
-    return _proof_of_type(payload_type, _Known(_stores_all_fields, _is_in_utc, {}))
-
-
 def small_proof_for(payload_type: Any) -> Proof | None:
     """Return a proof that also shows that a value is small, so that it can be encoded without a limit.
 

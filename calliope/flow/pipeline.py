@@ -16,6 +16,9 @@ from calliope.flow.sink import Sink
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
+ENTERING_SECONDS = 1.0
+"""How long the task that created a run waits for another task to enter it."""
+
 
 class Pipeline(Generic[R_co]):
     """A source connected to a sink: a complete recipe, which can run any number of times."""
@@ -55,6 +58,7 @@ class Run(Generic[R]):
         self._listeners = 0
         self._disposing = False
         self._ended = anyio.Event()
+        self._creator = host.current_task()  # None once the run is entered
 
     @property
     def done(self) -> bool:
@@ -66,9 +70,11 @@ class Run(Generic[R]):
 
         Raises:
             RunDisposedError: the block was left before the stream ended, so there is no result.
+            RuntimeError: the calling task created this run, and no task entered it within a second.
         """
         self._listeners += 1
         try:
+            await self._check_entered()
             await self._ended.wait()
         finally:
             self._listeners -= 1
@@ -79,7 +85,20 @@ class Run(Generic[R]):
             return result
         raise RunDisposedError
 
+    async def _check_entered(self) -> None:
+        # Any other task may wait without a limit, because the creator can still enter the run.
+        if self._creator is None or self._creator is not host.current_task():
+            return
+        with anyio.move_on_after(ENTERING_SECONDS):  # the creator may just have passed the run to another task
+            await self._ended.wait()
+        if self._creator is not None:
+            raise RuntimeError(
+                "the run was never entered, so the stream has not started: await run.result() inside "
+                "`async with source.running(sink) as run`, or use `await source.run_with(sink)`"
+            )
+
     async def __aenter__(self) -> "Run[R]":
+        self._creator = None
         self._block = entered_block()
         self._task = host.start(self._main)
         return self

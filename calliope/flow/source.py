@@ -72,7 +72,7 @@ class Source(Recipe[T_co]):
         return self._open()
 
     def _then(self, stage: Stage) -> "Source[Any]":
-        return Source(stage(self.open))
+        return _HintingSource(stage(self.open))
 
     # Where elements come from.
 
@@ -96,7 +96,7 @@ class Source(Recipe[T_co]):
         """Raise an error without emitting an element."""
         if not isinstance(error, BaseException):
             raise TypeError(f"error must be an exception, not {error!r}")
-        return Source(lambda: FailedInlet(error))
+        return _HintingSource(lambda: FailedInlet(error))
 
     @staticmethod
     def repeat(element: T, times: int | None = None) -> "Source[T]":
@@ -105,9 +105,9 @@ class Source(Recipe[T_co]):
         `Source.repeat("a", 3)` emits `"a", "a", "a"`.
         """
         if times is None:
-            return Source(lambda: IterableInlet(repeat(element)))
+            return _HintingSource(lambda: IterableInlet(repeat(element)))
         check_count("times", times, minimum=0)
-        return Source(lambda: IterableInlet(repeat(element, times)))
+        return _HintingSource(lambda: IterableInlet(repeat(element, times)))
 
     @staticmethod
     def from_iterable(elements: Iterable[T]) -> "Source[T]":
@@ -116,7 +116,7 @@ class Source(Recipe[T_co]):
         An iterator or a generator supports only one run. A generator is closed when the run ends.
         """
         check_iterable("elements", elements)
-        return Source(iterating(IterableInlet, elements))
+        return _HintingSource(iterating(IterableInlet, elements))
 
     @staticmethod
     def from_async(elements: AsyncIterable[T]) -> "Source[T]":
@@ -126,8 +126,8 @@ class Source(Recipe[T_co]):
         """
         check_async_iterable("elements", elements)
         if isinstance(elements, Source):
-            return Source(elements.open)
-        return Source(iterating(AsyncIterableInlet, elements))
+            return _HintingSource(elements.open)
+        return _HintingSource(iterating(AsyncIterableInlet, elements))
 
     @staticmethod
     def from_inlet(open: Callable[[], Inlet[T]]) -> "Source[T]":  # noqa: A002 - the verb of the domain
@@ -136,7 +136,7 @@ class Source(Recipe[T_co]):
         The inlet may return more elements than requested: the source keeps the rest of a page for the next pull.
         """
         check_callable("open", open)
-        return Source(lambda: ForeignInlet(open))
+        return _HintingSource(lambda: ForeignInlet(open))
 
     @staticmethod
     def defer(function: Callable[[], StreamResult[T]]) -> "Source[T]":
@@ -150,7 +150,7 @@ class Source(Recipe[T_co]):
                 see a used iterator inside a new generator, and would lose elements.
         """
         check_callable("function", function)
-        return Source(lambda: sequences.DeferInlet(function))
+        return _HintingSource(lambda: sequences.DeferInlet(function))
 
     @staticmethod
     def unfold(
@@ -166,7 +166,7 @@ class Source(Recipe[T_co]):
                 asynchronous. For example, it can fetch a web service page by page, with the cursor as its state.
         """
         check_callable("function", function)
-        return Source(lambda: UnfoldInlet(state, function))
+        return _HintingSource(lambda: UnfoldInlet(state, function))
 
     @staticmethod
     def tick(seconds: float, *, clock: Clock = LOOP_CLOCK) -> "Source[int]":
@@ -180,7 +180,7 @@ class Source(Recipe[T_co]):
         """
         check_seconds("seconds", seconds)
         check_clock(clock)
-        return Source(lambda: timing.TickInlet(seconds, clock))
+        return _HintingSource(lambda: timing.TickInlet(seconds, clock))
 
     @staticmethod
     def queue(capacity: int = CHUNK) -> "QueueSource[Any]":
@@ -534,7 +534,7 @@ class Source(Recipe[T_co]):
         """Append the stages of a flow to this source."""
         if not isinstance(flow, Pipe):
             raise TypeError(f"via takes a Flow, not {flow!r}")
-        return Source(flow.attach(self.open))
+        return _HintingSource(flow.attach(self.open))
 
     def to(self, sink: Sink[T_co, R]) -> Pipeline[R]:
         """Connect this source to a sink; `run()` on the result runs it."""
@@ -598,6 +598,17 @@ class Source(Recipe[T_co]):
         return SourceIterator(self.open)
 
 
+class _HintingSource(Source[T_co]):
+    """A source whose class name says how to run it. Python shows that name if a program awaits the source.
+
+    An `__await__` could raise a better error. But then `inspect.isawaitable` would be true, and correct programs that
+    await only what is awaitable would fail.
+    """
+
+
+_HintingSource.__name__ = "Source (use async for, or await .run_collect())"  # some errors show only 50 characters
+
+
 class QueueSource(Source[T], Queue[T]):
     """A source that emits the elements that other code puts into it.
 
@@ -619,4 +630,4 @@ class Group(NamedTuple, Generic[K, T]):
     @staticmethod
     def of(inlet: "grouping.GroupInlet[K, T]") -> "Group[K, T]":
         """Wrap a group's inlet in a source."""
-        return Group(inlet.key, Source(only_once(inlet, f"the group {inlet.key!r}")))
+        return Group(inlet.key, _HintingSource(only_once(inlet, f"the group {inlet.key!r}")))

@@ -92,6 +92,14 @@ def wake_up() -> WakeUp:
     return loaded_trio().Event() if in_trio() else _AsyncioWakeUp()
 
 
+def current_task() -> object | None:
+    """Return the caller's task, or None outside a task."""
+    try:
+        return loaded_trio().lowlevel.current_task() if in_trio() else asyncio.current_task()
+    except RuntimeError:  # no event loop runs
+        return None
+
+
 def start(function: Callable[[], Coroutine[Any, Any, None]]) -> Background:
     """Start a background task in a copy of the caller's context. The caller owns the task."""
     return _TrioTask(function) if in_trio() else _AsyncioTask(function)

@@ -67,3 +67,4 @@ async def main() -> None:
     assert_type(numbers.scan(0, add), Source[int])
     assert_type(numbers.flat_map_merge(range, 2), Source[int])
     assert_type(Source.defer(agen), Source[int])
+    await numbers  # type: ignore[misc]

@@ -1,4 +1,4 @@
-"""The reference lists names in the order of their use. So a new name must be listed there, or here as an inner one."""
+"""The reference lists names in the order of their use. It leaves out only some inner names of earlier releases."""
 
 import re
 from collections import defaultdict

@@ -141,6 +141,7 @@ check: $(VENV)/.has-dev  ## ruff, mypy --strict, the import rules between packag
 
 docs: $(VENV)/.has-docs  ## the documentation site, in site/; a warning fails the build
 	$(BIN)/zensical build --strict --clean
+	$(BIN)/python -m tests.architecture.check_built_site
 
 check-all:  ## `check`, `platforms` and `docs`, one after the other: all install into $(VENV)
 	$(MAKE) check

@@ -40,6 +40,7 @@ plugins:
         |\\b(?:[Hh]ow|[Ww](?:hat|hen|here|hich|hy)|[Cc]an|[Dd]o(?:es)?|[Ss]hould|[Ii]s|are|was|happens|make\
         |[Ii]|we|my|our|it|an?|the|from|in|of|on|to|with)\\b"
   - mkdocstrings:
+      custom_templates: docs/.templates
       handlers:
         python:
           paths: [.]

@@ -68,10 +68,11 @@ async def give_up_view(journal: Journal, name: str) -> None:
     """Declare that the view of a projection is deleted, so that erasures no longer wait for it.
 
     This deletes nothing. If the projection runs again, erasures wait for it again. If it has views in several
-    databases or workers, and some are behind the others, only these are given up. If it has moved, the first call
-    gives up only its former places.
+    databases or workers, and some are behind the others, only those behind are given up. If the view has moved to
+    another database, the first call gives up only the copies in its former databases.
 
-    A doubt calls the view of another journal `name@journal`. Giving that up ends the doubt, only in this journal.
+    `Remains.doubts` also warns of views that belong to another journal with the same key store. It names such a view
+    `name@journal`. Pass that name to end the warning in this journal; the other journal does not change.
 
     Raises:
         LookupError: no projection of this name has used the journal; nothing was written.

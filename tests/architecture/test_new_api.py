@@ -64,7 +64,7 @@ def shown() -> Iterator[tuple[int, str]]:
             cls = resolve_name(path)
             yield id(cls), cls.__name__
             yield from (definition(cls, name) for name in (names if members else shown_members(cls, options)))
-        elif " members: false" not in options:
+        elif "{members: false}" not in options:
             module = import_module(path)
             for name in names if members else public_names(module):
                 yield definition(module, name)

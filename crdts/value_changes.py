@@ -32,18 +32,14 @@ class ValueChange(NamedTuple):
     added: Any
 
 
-def changes_since(before: Any, crdt: CrdtType) -> tuple[ValueChange, ...]:
+def changes_between(before: Any, after: Any, crdt: CrdtType) -> tuple[ValueChange, ...]:
     """Return the changes between an earlier value of a CRDT and its value now.
 
     Args:
         before: an earlier value; the value of an empty CRDT returns everything as added.
+        after: its value now.
         crdt: the CRDT.
     """
-    return changes_between(before, crdt.value, crdt)
-
-
-def changes_between(before: Any, after: Any, crdt: CrdtType) -> tuple[ValueChange, ...]:
-    """Return what `changes_since` does, for a caller that has the value of the CRDT already."""
     return tuple(_changes((), before, after, crdt))
 
 

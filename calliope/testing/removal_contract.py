@@ -1,7 +1,6 @@
 """The promises of stores that can remove old events."""
 # ruff: noqa: D102 - the name of a test is a sentence
 
-from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -21,8 +20,6 @@ from calliope.testing.requests import append_of, writing_of
 from calliope.testing.snapshot_contract import snapshot_of
 
 LEFT = Selection(skip_removed=True)
-
-OpenStore = Callable[[Path], Awaitable[EventStore]]
 
 
 def removing(store: EventStore) -> RemovingStore:

@@ -57,25 +57,23 @@ class _Known(NamedTuple):
     """What is known while a proof is made.
 
     Attributes:
-        can_have_proof: tells which classes can have a proof.
         is_time: the proof for a datetime that has a time zone.
         proofs: the proof of each class, by the id of its description. Classes that refer to each other are on too many
             paths to make a proof for each path.
     """
 
-    can_have_proof: Callable[[type], bool]
     is_time: Proof
     proofs: dict[int, Proof | None]
 
 
 def proof_for(payload_type: Any) -> Proof:
     """Return the proof for a class or another type. If the type cannot be analysed, the proof always returns False."""
-    return _proof_of_type(payload_type, _Known(_is_filled_by_decoding_alone, _is_in_utc, {}))
+    return _proof_of_type(payload_type, _Known(_is_in_utc, {}))
 
 
 def offsets_proof_for(payload_type: Any) -> Proof:
     """Return the proof for values that are stored by way of `with_offsets`, so their times can be in any time zone."""
-    return _proof_of_type(payload_type, _Known(_is_filled_by_decoding_alone, _keeps_its_offset, {}))
+    return _proof_of_type(payload_type, _Known(_keeps_its_offset, {}))
 
 
 def small_proof_for(payload_type: Any) -> Proof | None:
@@ -90,7 +88,7 @@ def small_proof_for(payload_type: Any) -> Proof | None:
         return None
     if not all(_exact_types(field.type) for field in described.fields):
         return None
-    known = _Known(_is_filled_by_decoding_alone, _is_in_utc, {})
+    known = _Known(_is_in_utc, {})
     return _object_proof(payload_type, described.fields, known, is_small=True)
 
 
@@ -143,7 +141,7 @@ def _proof(described: inspect.Type, known: _Known) -> Proof | None:
             return _tuple_proof(items, known)
         case inspect.DictType(key_type=key, value_type=item, min_length=None, max_length=None):
             return _dict_proof(key, item, known)
-        case inspect.DataclassType(cls=cls) | inspect.StructType(cls=cls) if known.can_have_proof(cls):
+        case inspect.DataclassType(cls=cls) | inspect.StructType(cls=cls) if _is_filled_by_decoding_alone(cls):
             if (number := id(described)) not in known.proofs:
                 known.proofs[number] = None  # until it is complete, so a value inside one of the same class is tried
                 known.proofs[number] = _object_proof(cls, described.fields, known)

@@ -3,7 +3,7 @@
 import pytest
 
 from crdts import RGA, GCounter, LWWMap, LWWRegister, ORList, ORMap, ORSet, Text
-from crdts.value_changes import changes_since
+from crdts.value_changes import changes_between
 
 
 def after(crdt_type, *changes):
@@ -55,4 +55,5 @@ CHANGES = [
 
 @pytest.mark.parametrize(("both", "expected"), CHANGES)
 def test_the_changes_say_what_was_removed_and_added_and_where(both, expected):
-    assert list(changes_since(*both)) == expected
+    before, crdt = both
+    assert list(changes_between(before, crdt.value, crdt)) == expected

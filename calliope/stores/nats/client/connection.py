@@ -68,8 +68,6 @@ CLOSE_SECONDS = 2
 RECONNECT_SECONDS = 0.05
 """How long to wait with the next attempt to connect after a failure."""
 
-PING_SECONDS = 2
-"""Deprecated and unused: a request waits as long as data moves (`traffic.py`)."""
 
 PARTS_BYTES_MAX = 256 * 1024 * 1024
 """How many bytes may wait to be read from the connection. Concurrent requests are limited to much less."""

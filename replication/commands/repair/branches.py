@@ -154,10 +154,6 @@ class Branches:
         """The logs that have doubtful entries."""
         return sorted(self.lost_after.beyond(self.same))
 
-    def is_lost(self, entry: LogEntry) -> bool:
-        """Return whether it is proven that only the losing journal has an entry."""
-        return entry.number > self.lost_after[entry.log_id]
-
 
 def _compared(losing: Side, kept: Side) -> tuple[VersionVector, set[tuple[str, int]]]:
     """Return the last entries with equal checksums, and all entries with different ones."""

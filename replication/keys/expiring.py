@@ -124,7 +124,7 @@ class Expiring:
             UnconfirmedExpiryError: the time has passed, and only the answers of members are missing.
         """
         try:
-            await self.make_way(key, CATCHING_UP_SECONDS if self._newest.can_catch_up else 0.0)
+            await self.delete_if_expired(key, CATCHING_UP_SECONDS if self._newest.can_catch_up else 0.0)
         except UnconfirmedExpiryError as error:
             # A renewal must not bring an expired session back. If the clock is in doubt, it keeps the key.
             expiry = await self._times.passed(key) if error.doubt and seconds is not None else None
@@ -137,7 +137,7 @@ class Expiring:
         if await self._promised(key) is not None:
             await self._write(key, None)
 
-    async def make_way(self, key: str, timeout: float) -> None:
+    async def delete_if_expired(self, key: str, timeout: float) -> None:
         """Delete a key and its time if that time has passed, so that an update begins with an empty value.
 
         Args:

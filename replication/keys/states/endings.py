@@ -1,5 +1,7 @@
 """How changes of keys say that writers are forgotten, and where a writer goes on; see `writes/forgetting.py`.
 
+An *ending* is how far a writer had come: its last counter and, in a counter CRDT, its totals.
+
 The operation `FORGET` is alone in its change, and its argument is {writer: [counter, total, …]}. The metadata of a
 change has these entries, where they apply:
 

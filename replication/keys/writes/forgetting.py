@@ -1,13 +1,13 @@
-"""`Forgetting`: lets the log of this replica forget itself in deleted keys, once all replicas know of the deletion.
+"""`Forgetting`: drops this replica's log from the writers of a deleted key, once all replicas know of the deletion.
 
 The log writes an operation that names its own last operation on the key. Every replica then drops this writer
-(`crdts.forgetting`). A key without writers has no stored state. Two things replace it:
+(`crdts.forgetting`): the log *forgets itself*. A key without writers has no stored state. Two things replace it:
 
 * A writer goes on after the highest counter that it has used in any forgotten key (`forgotten.py`).
 * A snapshot shows a forgotten writer by lacking it, although its cut contains the writer's entries (`snapshots.py`).
 
-No log forgets another one, because that one may have written on. So a deleted key that an ended log has changed keeps a
-small record. As for `Tidying`, the stable version only decides the moment. Replicas stay equal even if it was wrong.
+No log forgets another one, because that one may have written more. So a deleted key that an ended log has changed keeps
+a small record. As for `Tidying`, the stable version only decides the moment. Replicas stay equal even if it was wrong.
 """
 
 import logging
@@ -79,7 +79,7 @@ class Forgetting(tidying.Tidying):
         return len(self._untidy) >= tidying.KEYS_MAX
 
     def _is_due(self, state: KeyState) -> bool:
-        return bool(state.left_by_own_log())
+        return bool(state.forgettable_states())
 
     def _turn(self, _entries: VersionVector) -> int:
         return 0

@@ -60,7 +60,7 @@ class NewestTimes:
         clock: measures how long this replica has run.
         cluster: knows the members. Without it, this replica is the only one.
         members: knows the hub, and whether this replica is behind. Without it, an update asks all members.
-        is_sought: whether replicas that the journal does not know may connect to this one.
+        may_meet_unknown_peers: whether replicas that the journal does not know may connect to this one.
         is_restored: whether the journal shows signs of a restore.
     """
 
@@ -73,7 +73,7 @@ class NewestTimes:
         cluster: Cluster | None,
         members: Members | None,
         *,
-        is_sought: bool,
+        may_meet_unknown_peers: bool,
         is_restored: bool,
     ) -> None:
         self.is_restored = is_restored
@@ -83,7 +83,7 @@ class NewestTimes:
         self._clock = clock
         self._cluster = cluster
         self._members = members
-        self._is_sought = is_sought
+        self._may_meet_unknown_peers = may_meet_unknown_peers
         self._started_at = clock.now()
         self._asked = self._answered = 0  # the numbers of the last question, and of the last one that was answered
         self._asking: anyio.Event | None = None  # is set when the question that others wait for has ended
@@ -113,8 +113,8 @@ class NewestTimes:
         return alive >= required(replicas, cluster.member_count)
 
     def is_trusted(self, log_id: str, patience_seconds: float) -> bool:
-        """Return whether the only member can rely on a time that a log has set, after some patience with members."""
-        if not self._is_sought or log_id == self._keys.log_id:
+        """Return whether the only member can rely on a time that a log has set, or must still wait for members."""
+        if not self._may_meet_unknown_peers or log_id == self._keys.log_id:
             return True
         return self._clock.now() - self._started_at >= patience_seconds
 

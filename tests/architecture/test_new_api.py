@@ -16,8 +16,6 @@ pytestmark = pytest.mark.slow
 HIDDEN = re.compile("|".join(re.findall(r'- "!(.*)"', (ROOT / "mkdocs.yml").read_text())))
 """The filters of the site. They apply to blocks that do not list their members."""
 
-NOT_YET_PRIVATE = {"append_mixed"}
-
 
 def paths_in(lines: Iterable[str]) -> Iterator[str]:
     """Yield `module:name` and `module:name.member` for the lines that `list_api.py` prints."""
@@ -80,7 +78,7 @@ def new_and_not_shown() -> list[str]:
     for path in sorted(current - released):
         name = re.split("[:.]", path)[-1]
         owner = resolve_name(path.removesuffix(name).removesuffix("."))
-        if name not in NOT_YET_PRIVATE and definition(owner, name) not in in_reference:
+        if definition(owner, name) not in in_reference:
             found.append(path)
     return found
 

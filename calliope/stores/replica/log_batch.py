@@ -168,7 +168,7 @@ class ReplicatedAppend:
 
 @dataclass(frozen=True, slots=True)
 class MixedAppend:
-    """The arguments of `MixingStore.append_mixed`, with encoded operations."""
+    """The arguments of `MixingStore._append_mixed`, with encoded operations."""
 
     log_id: str
     operations: Sequence[bytes]
@@ -178,7 +178,7 @@ class MixedAppend:
 class MixingStore(Protocol):
     """A replica store that can put operations and events into one commit."""
 
-    async def append_mixed(
+    async def _append_mixed(
         self, log_id: str, changes: Sequence[Versioned], appends: Sequence[ReplicatedAppend]
     ) -> tuple[str, int]:
         """Do what `append_operations` does, and write events in the entries after them; all or nothing.

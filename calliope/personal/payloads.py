@@ -22,6 +22,7 @@ from calliope.personal.keyring import FORGOTTEN, Keyring
 from calliope.personal.marks import Mark, marks_of
 from calliope.personal.sharing import Encrypt
 from calliope.stores.record import Decode, decode_plain, encode_plain
+from crdts.elements.classes import ONLY_IN_RECORDS
 
 SEALED = "calliope.personal"
 
@@ -238,4 +239,6 @@ def without_values(reason: str) -> str:
         return reason
     fields = [found[1] for found in (field.search(reason) for field in _FIELDS) if found]
     where = f"its field {fields[0]!r}" if fields else "one of its fields"
+    if reason.endswith(ONLY_IN_RECORDS):
+        return f"{where} has a File: {ONLY_IN_RECORDS}"
     return f"{where} would not read back unchanged (errors do not show personal data)"

@@ -22,6 +22,8 @@ T = TypeVar("T")
 VALUE_BYTES_MAX = 64 * 1024 * 1024
 """The largest list, tuple, dictionary or dataclass in a CRDT, encoded."""
 
+USE_A_FILE = "keep a photo or a document in a File of a record, from node.files.add"
+
 _SMALL_BYTES = 512
 """For smaller values, the limit on the number of operations is enough."""
 
@@ -65,7 +67,9 @@ class Allowance(NamedTuple):
 
     def refuse_size(self) -> NoReturn:
         """Raise the error for an operation that is too large."""
-        raise TooLargeError(f"an operation has at most {self.operation_bytes} bytes, and this one has more") from None
+        raise TooLargeError(
+            f"an operation has at most {self.operation_bytes} bytes, and this one has more; {USE_A_FILE}"
+        ) from None
 
 
 UNLIMITED = Allowance(sys.maxsize - 1, sys.maxsize, sys.maxsize)

@@ -18,6 +18,8 @@ SCALARS = frozenset({"date", "datetime", "time", "timedelta", "decimal", "uuid"}
 RESERVED = SCALARS | {"tuple", "list", "frozenset"}
 """The names of the types that need no declaration."""
 
+ONLY_IN_RECORDS = "only records send and keep the bytes of a File. Put it into a record, and store the record's id here"
+
 CLASSES: dict[str, type] = {}
 NAMES: dict[type, str] = {}
 NUMBERED_BY_ORDER: set[type] = set()
@@ -52,6 +54,8 @@ def storable(cls: Any = None, /, *, name: str | None = None) -> Any:
             f"{shortened(cls, 100)} cannot be storable: it must be an enum, or a dataclass with frozen=True "
             "and eq=True; write @storable above @dataclass"
         )
+    if is_file(cls):
+        raise TypeError(f"{cls.__name__} cannot be storable: {ONLY_IN_RECORDS}")
     name = cls.__name__ if name is None else name
     if not isinstance(name, str):
         raise TypeError(f"the name of a storable class must be a str, not {shortened(name, 100)}")
@@ -65,6 +69,11 @@ def storable(cls: Any = None, /, *, name: str | None = None) -> Any:
     if issubclass(cls, Enum) and is_numbered_by_order(cls):
         NUMBERED_BY_ORDER.add(cls)
     return cls
+
+
+def is_file(cls: type) -> bool:
+    """Return whether a class is the `File` of records, which this package must not import."""
+    return hasattr(cls, "_is_calliope_file")
 
 
 def _is_frozen_dataclass(cls: Any) -> bool:

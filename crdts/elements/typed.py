@@ -27,7 +27,7 @@ import msgspec
 from crdts.causality.encoded_value import EncodedValue
 from crdts.causality.wire import VALUES_DEEP_MAX, decode_plain, encode
 from crdts.elements.atoms import ATOMS, canonical_atom, kept_atom, text_key
-from crdts.elements.classes import CLASSES, NAMES, NUMBERED_BY_ORDER
+from crdts.elements.classes import CLASSES, NAMES, NUMBERED_BY_ORDER, ONLY_IN_RECORDS, is_file
 from crdts.elements.noted import as_noted, note_of, with_note
 from crdts.elements.numbering import refuse_number
 from crdts.shortening import shortened
@@ -147,7 +147,9 @@ def _standard(value: Any, role: Role) -> tuple[str, Any]:
 
 
 def _refusal(value: Any, role: Role) -> TypeError:
-    if isinstance(value, Enum) or (is_dataclass(value) and not isinstance(value, type)):
+    if is_file(type(value)):
+        advice = ONLY_IN_RECORDS
+    elif isinstance(value, Enum) or (is_dataclass(value) and not isinstance(value, type)):
         advice = "declare its class with @crdts.storable" + ("" if isinstance(value, Enum) else "; it must be frozen")
     else:
         advice = (

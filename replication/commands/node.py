@@ -97,6 +97,8 @@ compression_option = click.option(
     metavar="FILE",
     help="This replica's keys of personal data: a file, or a postgresql:// URL. [or CALLIOPE_KEYS]",
 )
+@click.option("--files", "files_folder", metavar="FOLDER", help="For the files of records.  [default: JOURNAL-files]")
+@click.option("--keep-files/--no-keep-files", default=None, help="Download all files.  [default: with --listen]")
 @archive_option
 @click.option(
     "--archive-after-days",
@@ -145,6 +147,8 @@ def run_node(
     offline: bool,
     proxy: str | None = None,
     keys: str | None = None,
+    files_folder: str | None = None,
+    keep_files: bool | None = None,
     archive: str | None = None,
     archive_after_days: int | None = None,
     leave_on_stop: bool = False,
@@ -204,6 +208,8 @@ def run_node(
             mark_file=mark_file,
             keys=keys,
             archive=archive,
+            files=files_folder,
+            keep_files=keep_files,
         )
     log_to_terminal(log_level.upper())
     progress.show("starting the node")

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple, get_origin
 from calliope.errors import shortened
 from calliope.personal.marks import marks_of
 from crdts import RGA, Crdt, LWWMap, ORSet, PNCounter, Text
+from replication.engine.files.file import File
 from replication.records.classes import Declared, declared_in, is_root_model, split, types_of, within
 
 RESERVED_NAMES = ("id", "_conflict", "_json", "_times")
@@ -61,6 +62,8 @@ def fields_of(kind: Any) -> list[Field]:
             "a record is a dataclass, or a class of pydantic, attrs or msgspec, with fields that are stored by name;"
             f" not {shortened(by_place or kind)}"
         )
+    if issubclass(kind, File):  # its id would become the name of the key, where no member looks for files
+        raise TypeError(f"{kind.__qualname__} cannot be the class of a collection; use a class with a field for a File")
     if marks_of(kind):
         raise TypeError(
             f"{kind.__qualname__} has Personal fields, but records cannot be erased. Keep such data in replicated"

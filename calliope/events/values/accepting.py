@@ -20,7 +20,7 @@ import msgspec
 
 from calliope.errors import EventEncodingError
 from calliope.events.values.changes import first_change
-from calliope.events.values.complaints import reason_of
+from calliope.events.values.complaints import reason_of, refused_part
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.offsets import may_have_offsets, with_offsets
 from calliope.events.values.proofs import offsets_proof_for, proof_for, proves_nothing, small_proof_for
@@ -128,6 +128,8 @@ def _tried(value: Any, data: Any, payload: bytes, decode: Decode) -> bytes:
     """Return a payload that is read as the same value: the given one, or one with the UTC offsets of times."""
     if len(payload) > NESTING_MAX and is_too_deep(value):
         raise EventEncodingError(value, TOO_DEEP)
+    if refusal := refused_part(value):
+        raise EventEncodingError(value, refusal)
     change = first_change(value, decode(payload))
     if change is None:
         return payload

@@ -8,6 +8,7 @@ from calliope.errors import shortened
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.parts import parts_of
 from calliope.runtime.text_values import is_stored_as_text
+from crdts.elements.classes import ONLY_IN_RECORDS, is_file
 
 _FIELD = re.compile(r"at `\$\.(\w+)")
 
@@ -19,6 +20,8 @@ def reason_of(error: Exception, value: Any, encode: Callable[[Any], bytes]) -> s
         return f"{error} ({field[1]} is {shortened(getattr(value, field[1]))})"
     if isinstance(error, RecursionError):
         return TOO_DEEP if is_too_deep(value) else f"it is nested, and too many function calls are active: {error}"
+    if refusal := refused_part(value):
+        return refusal
     path, part = _unencodable(value, encode)
     remedy = "; declare a str, or use pydantic's BaseModel for the event" if is_stored_as_text(type(part)) else ""
     return f"{error} ({path.removeprefix('.')} is {shortened(part)}){remedy}" if path else str(error)
@@ -42,3 +45,16 @@ def _encodes(value: Any, encode: Callable[[Any], bytes]) -> bool:
     except Exception:
         return False
     return True
+
+
+def refused_part(value: Any) -> str:
+    """Return where a value has a `File`, and why it is refused; "" if it has none."""
+    waiting, seen = [("", value)], set[int]()
+    while waiting:
+        path, part = waiting.pop()
+        if is_file(type(part)):
+            return f"{path.removeprefix('.') or 'it'} is a File: {ONLY_IN_RECORDS}"
+        if id(part) not in seen:
+            seen.add(id(part))
+            waiting += reversed([(path + step, inner) for step, inner in parts_of(part)])
+    return ""

@@ -13,6 +13,7 @@ from uuid import UUID
 
 from calliope.events.values.changes import compared
 from calliope.events.values.parts import CLASSES_REMEMBERED_MAX, field_expression, field_names
+from crdts.elements.classes import is_file
 
 Comparison = Callable[[Any, Any, int], bool]
 """Takes a value, the value that was read, and how many levels of objects and collections it may enter.
@@ -34,6 +35,8 @@ def _new_comparison(value_class: Any) -> Comparison:
     names = field_names(value_class)
     if names is None:
         return _COMPARISONS.get(value_class, _is_same_by_rules)
+    if is_file(value_class):  # the exception: the slow way of `accepting.py` refuses it, so other values pay nothing
+        return lambda _value, _read, _levels: False
     fields = [_FIELD.format(value=field_expression("value", n), read=field_expression("read", n)) for n in names]
     conditions = ["type(value) is type(read)", "(levels > 0 or too_deep())", *fields]
     known = {"flat": _FLAT, "comparison_for": comparison_for, "too_deep": _too_deep}

@@ -121,6 +121,7 @@ nav:
   - Share data:
       - replicas/running-replicas.md
       - replicas/records.md
+      - replicas/files.md
       - replicas/live-queries.md
       - replicas/keys.md
       - replicas/replicated-events.md

@@ -16,25 +16,11 @@ from examples.inspections.tablet import opened
 from replication.spaces import Hub
 
 
-class MemoryStorage:
-    """Stands in for a bucket or a file server."""
-
-    def __init__(self) -> None:
-        self.photos: dict[str, bytes] = {}
-
-    async def put(self, digest: str, content: bytes) -> None:
-        self.photos[digest] = content
-
-    async def get(self, digest: str) -> bytes | None:
-        return self.photos.get(digest)
-
-
 async def main(folder: Path) -> None:
-    storage = MemoryStorage()
     async with Hub.open(folder / "hub", listen="127.0.0.1:0", running=office.running) as hub:
         await hub.registry.add_space("acme")
-        anna = partial(opened, folder, "anna", await hub.registry.add_device("acme", "anna"), storage)
-        ben = partial(opened, folder, "ben", await hub.registry.add_device("acme", "ben"), storage)
+        anna = partial(opened, folder, "anna", await hub.registry.add_device("acme", "anna"))
+        ben = partial(opened, folder, "ben", await hub.registry.add_device("acme", "ben"))
 
         async with anna(hub.address) as tablet:
             mill = await tablet.inspections.insert(Inspection("Mill", date(2027, 3, 1)))
@@ -60,9 +46,8 @@ async def main(folder: Path) -> None:
         async with ben(hub.address) as tablet:
             await tablet.sync()
             for inspection in (await tablet.inspections.find("status = :status", status="done")).values():
-                print(
-                    "ben sees:", inspection.checklist, [await tablet.photos.fetch(each) for each in inspection.photos]
-                )
+                paths = [await tablet.node.files.fetch(each) for each in inspection.photos]
+                print("ben sees:", inspection.checklist, [path.read_bytes() for path in paths])
 
         print("report:", await office.report(hub, "acme"))
 

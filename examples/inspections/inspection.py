@@ -5,7 +5,7 @@ from datetime import date
 from typing import Annotated
 
 from crdts import PNCounter, Text
-from replication.records import Collection, Records
+from replication.records import Collection, File, Records
 
 
 @dataclass
@@ -16,7 +16,7 @@ class Inspection:
     checklist: dict[str, bool] = field(default_factory=dict)
     notes: Annotated[str, Text] = ""
     minutes: Annotated[int, PNCounter] = 0
-    photos: set[str] = field(default_factory=set)  # the SHA-256 of each; see `photos.py`
+    photos: list[File] = field(default_factory=list)
 
 
 async def inspections_in(records: Records) -> Collection[Inspection]:

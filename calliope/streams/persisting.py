@@ -10,6 +10,7 @@ from calliope.errors import shortened
 from calliope.events.bases import with_bases
 from calliope.events.codec import EventCodec
 from calliope.events.tagging import TAGS_COUNTED_MAX
+from calliope.events.values.complaints import refused_part
 from calliope.events.values.nesting import TOO_DEEP, is_too_deep
 from calliope.events.values.offsets import encode_data, may_have_offsets, times_from_text
 from calliope.limits import (
@@ -111,9 +112,8 @@ def _checked_metadata(metadata: dict[str, Any]) -> dict[str, Any]:
     if len(encoded) > NESTING_MAX and is_too_deep(metadata):
         raise ValueError(f"metadata {shortened(metadata)} cannot be stored: {TOO_DEEP}")
     if not plain:
-        raise ValueError(
-            f"metadata must be plain data with text keys, not {shortened(metadata)}: it would not read back unchanged"
-        )
+        reason = refused_part(metadata) or "it would not read back unchanged"
+        raise ValueError(f"metadata must be plain data with text keys, not {shortened(metadata)}: {reason}")
     if len(encoded) > METADATA_BYTES_MAX:
         raise ValueError(f"metadata must have at most {METADATA_BYTES_MAX} bytes, not {len(encoded)}")
     return cast(dict[str, Any], copy)

@@ -9,11 +9,13 @@ websockets.py           WebSockets
 shared_replicator.py    `SharedReplicator`: keys in every worker; shared_updates.py follows them
 key_calls.py            the node's side of these calls; channel.py carries them
 shared_records.py       records in every worker; record_calls.py is the node's side, and dialogues.py carries the calls
+shared_files.py         the files of records in every worker
 shared_queries.py       which index answers a query; own_index.py is that of a worker with other classes
 """
 
 from replication.asgi.shared_application import SharedApplication
+from replication.asgi.shared_files import SharedFiles
 from replication.asgi.shared_node import SharedNode
 from replication.asgi.shared_replicator import SharedReplicator
 
-__all__ = ["SharedApplication", "SharedNode", "SharedReplicator"]
+__all__ = ["SharedApplication", "SharedFiles", "SharedNode", "SharedReplicator"]

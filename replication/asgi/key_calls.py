@@ -45,6 +45,9 @@ FUNCTION_SECONDS = 30.0
 SESSION = "session"
 """The call that changes records."""
 
+UPLOAD = "upload"
+"""The call that adds a file."""
+
 PlainRequestId = tuple[str, float | None, bytes] | None
 
 _log = logging.getLogger("replication.asgi")
@@ -111,7 +114,7 @@ class KeyCalls:
         try:
             try:
                 name, *arguments = await channel.receive()
-                if name in ("update", "delete", "expire", SESSION):
+                if name in ("update", "delete", "expire", SESSION, UPLOAD):
                     self._changing.add(channel)
                 if not self._is_ending or name == "records":  # a block that is finishing may have to read
                     await self._calls[name](channel, *arguments)

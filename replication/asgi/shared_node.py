@@ -18,8 +18,10 @@ from crdts.causality.log_vector import LogVector
 from replication.asgi.dialogues import watched
 from replication.asgi.key_calls import KeyCalls
 from replication.asgi.shared_application import SharedApplication
+from replication.asgi.shared_files import SharedFiles, file_calls
 from replication.asgi.shared_records import SharedBackend
 from replication.asgi.shared_replicator import SharedReplicator
+from replication.engine.files.folder import ENDING
 from replication.http_api.access import Handler
 from replication.http_api.answers import RefusedRequestError, refusal
 from replication.http_api.feeds import FEEDS, FEEDS_MAX
@@ -28,6 +30,7 @@ from replication.http_api.server import application
 from replication.http_api.tokens import TOKEN, Tokens, tokens_of
 from replication.keys.arguments import checked_key, checked_timeout_or_none
 from replication.node import Node
+from replication.operation.running_node import NO_FILES
 from replication.operation.sync_status import SyncStatus
 from replication.operation.unsynced import Unsynced
 from replication.records import Records
@@ -82,10 +85,19 @@ class SharedNode(SharedApplication):
         self._backend = SharedBackend(self._record_socket)
         self.records = Records(self._backend)
         place = without_password(os.fspath(url)) if path is None else os.path.realpath(path)
+        folder = options.get("files") or (None if path is None else place + ENDING)
+        self._files = None if folder is None else SharedFiles(self._key_socket, Path(folder))
         super().__init__(f"node {replica_id} {place}", self._served)
         self._tokens.freeze(
             "each worker of a SharedNode has its own copy; restart all workers, or use Access(decide=…)"
         )
+
+    @property
+    def files(self) -> SharedFiles:
+        """The files that records refer to. With a journal on a server, give every worker the same `files=`."""
+        if self._files is None:
+            raise ValueError(NO_FILES)
+        return self._files
 
     async def sync(self, timeout: float | None = None) -> None:
         """Fetch and send, as `Node.sync` does. It covers what any worker has written before the call."""
@@ -126,7 +138,7 @@ class SharedNode(SharedApplication):
         async with (
             self._open() as node,
             self._backend.calls.serving(node, self._index) as record_calls,
-            KeyCalls(node.replicator, node, **record_calls).serving(self._key_socket()),
+            KeyCalls(node.replicator, node, **record_calls, **file_calls(node)).serving(self._key_socket()),
         ):
             served = application(node, self._tokens, page=self._page)
             served[FEEDS].limit = self._feeds_max

@@ -1,5 +1,7 @@
 """A `File` works anywhere in a record, and is refused everywhere else."""
 
+import sqlite3
+from contextlib import closing
 from dataclasses import dataclass, make_dataclass
 from typing import Annotated, Any, NamedTuple
 
@@ -10,13 +12,16 @@ import pytest
 from typing_extensions import TypedDict
 
 from calliope import EventEncodingError, Journal, UntypedEvent
+from calliope.domain import Decider, Outbox, Repository
 from calliope.personal import Personal
 from calliope.synchronous import background_loop
 from crdts import RGA, LWWMap, LWWRegister, MVRegister, ORMap, ORSet, storable
 from replication import Node
 from replication.engine.files.file import ids_in
 from replication.records import File, Records, form
+from replication.records.inspection.stored_fields import stored_fields
 from replication.records.shape import Shape
+from tests.unit.replication.records.devices import DictTable
 
 pytestmark = pytest.mark.anyio
 
@@ -96,7 +101,7 @@ async def test_other_parts_of_events_are_refused(tmp_path):
         for event in (PUMP, UntypedEvent("Shot", {"photo": PUMP}), signed("ada", PUMP)):
             with pytest.raises(EventEncodingError, match=ADVICE):
                 await journal.event_stream("s", type(event)).persist(event)
-        with pytest.raises((TypeError, ValueError), match="File"):
+        with pytest.raises(ValueError, match=ADVICE):
             await journal.event_stream("s", Shot).persist(Shot(), metadata={"photo": PUMP})
         assert await journal.event_stream("s", Shot).query().run_collect() == []
         await journal.event_stream("s", Shot).persist(Shot(raw=PUMP.id.encode()))  # an id is only text
@@ -115,6 +120,19 @@ async def test_a_transaction_with_such_an_event_writes_nothing(node, records):
         with pytest.raises(EventEncodingError, match=f"photo is a {ADVICE}"):
             await call()
     assert (await shots.find(), await stream.query().run_collect()) == ({}, [])
+
+
+async def test_aggregates_and_outboxes_refuse_it(tmp_path):
+    decider, outbox = Decider(initial=0, decide=lambda file, _: Shot(file), evolve=lambda n, _: n + 1), Outbox(Shot)
+    async with Journal.open("memory://") as journal:
+        with pytest.raises(EventEncodingError, match=ADVICE):
+            await Repository(journal, decider, Shot).execute("one", PUMP)
+        assert await journal.head() == 0
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as connection:
+        outbox.create_table(connection)
+        with pytest.raises(EventEncodingError, match=ADVICE):
+            outbox.add(connection, "one", Shot(PUMP))
+        assert connection.execute("SELECT * FROM calliope_outbox").fetchall() == []
 
 
 async def test_a_plain_key_refuses_it(node):
@@ -152,6 +170,17 @@ async def test_sql_sees_ids_and_names(records):
     await (await records.collection("things", holder)).insert(holder([PUMP, VALVE]))
     query = "SELECT json_extract(value, '$.name') FROM things, json_each(held) WHERE value = :file"
     assert await records.sql(query, file=PUMP) == [(PUMP.name,)]
+
+
+async def test_queries_mirrors_and_inspection_show_it(node, records):
+    shots, table = await records.collection("shots", Shot), DictTable()
+    await shots.insert_many({"one": Shot(PUMP), "two": Shot(VALVE)})
+    assert await shots.find("photo = :photo", photo=PUMP) == {"one": Shot(PUMP)}
+    async with shots.mirror(table) as mirror:
+        await mirror.catch_up()
+    assert table.records == await shots.find()
+    fields, _ = stored_fields(await node.replicator.find(f"{form.PREFIX}shots/one"))
+    assert fields["photo"] == {"id": PUMP.id, "name": PUMP.name}
 
 
 def test_concurrent_edits_never_mix_two_files():

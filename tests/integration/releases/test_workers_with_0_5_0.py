@@ -56,6 +56,10 @@ def test_a_new_worker_finds_what_its_own_class_reads_and_learns_what_the_old_one
         async with asyncio.timeout(PATIENCE_SECONDS), shared.running():
             await check_that_only_a_search_needs_an_own_index(shared.records)
             await check_new_worker(shared.records)
+            assert (await shared.sync_status()).file_bytes_to_send == 0
+            for call in (shared.files.missing, lambda: shared.files.add(b"pump")):
+                with pytest.raises(ValueError, match="without files; restart all workers"):
+                    await call()
             things = await shared.records.collection("things", Inspection)
             async with Journal.open(tmp_path / "shop.db") as journal, things.mirror(DictTable()) as mirror:
                 with pytest.raises(ValueError, match=r"has Calliope 0\.5\.0.*nothing was written"):

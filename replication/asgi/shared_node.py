@@ -75,6 +75,8 @@ class SharedNode(SharedApplication):
         path = path_of(url)
         if path is None and not is_on_server(url):
             raise ValueError(f"workers cannot share a journal in memory: give a file or a server, not {url!r}")
+        if isinstance(options.get("files"), str | os.PathLike):  # `has` must find it after a change of directory
+            options["files"] = Path(options["files"]).absolute()
         self._open = partial(Node.open, path or url, replica_id=replica_id, **options)
         self._open()  # checks the arguments in every worker, not only in the one that is elected; it opens nothing
         self._tokens = tokens_of(token)

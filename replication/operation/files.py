@@ -1,30 +1,23 @@
 """`Files`: what `node.files` offers."""
 
-import io
-import os
-from collections.abc import AsyncIterable, AsyncIterator, Iterable
-from contextlib import ExitStack, suppress
-from inspect import iscoroutinefunction
+from collections.abc import Iterable
+from contextlib import suppress
 from math import inf
 from pathlib import Path
-from typing import IO, Any, TypeAlias
+from typing import Any
 
 import anyio
-from anyio import to_thread
 
 from calliope.errors import JournalError, StorageFullError
 from calliope.journal import Journal
-from replication.engine.files.file import FILE_BYTES_MAX, File, checked_file
+from replication.engine.files.file import File, checked_file
 from replication.engine.files.folder import Draft
 from replication.engine.files.messages import HAS, KEEPS, Check
 from replication.errors import ConnectionLostError, FileUnavailableError, QuorumTimeoutError
 from replication.keys.arguments import checked_timeout_or_none
+from replication.operation.file_arguments import Content, blocks_of, check_size, checked_ids, known_size, opened
 from replication.operation.file_upkeep import FileUpkeep
 from replication.operation.file_waits import FileWaits
-
-Content: TypeAlias = bytes | bytearray | memoryview | str | os.PathLike[str] | IO[bytes] | AsyncIterable[bytes]
-
-_BLOCK_BYTES = 2**20
 
 
 class Files:
@@ -49,16 +42,11 @@ class Files:
 
         An error or a cancellation leaves no part of the file.
         """
-        if not isinstance(name, str | None):
-            raise TypeError(f"name must be a text or None, not {name!r:.100}")
         self._start()
         stock, draft = self._stock, self._stock.folder.draft()
-        with self._journal.gate, ExitStack() as stack:
-            if isinstance(source, str | os.PathLike):
-                name = Path(source).name if name is None else name
-                source = stack.enter_context(io.FileIO(source))
+        with self._journal.gate, opened(source, name) as (stream, shown):
             try:
-                await self._copy(source, draft)
+                await self._copy(stream, draft)
                 self._upkeep.collector.spare(draft.id)
                 await stock.place(draft, is_unsent=stock.owes)
                 await self._upkeep.collector.save()
@@ -66,7 +54,7 @@ class Files:
                 with anyio.CancelScope(shield=True), suppress(JournalError):  # the next start deletes it too
                     await stock.on_disk(draft.drop)
                 raise
-        return File(draft.id, name or "")
+        return File(draft.id, shown)
 
     async def fetch(self, file: File, timeout: float | None = None) -> Path:
         """Return the path of the verified bytes, only for reading. Download them if they are not here.
@@ -104,9 +92,7 @@ class Files:
             QuorumTimeoutError: no such member answers. An earlier confirmation is not enough: disks can be lost.
             ValueError: this node keeps all files.
         """
-        if not isinstance(files, Iterable):
-            raise TypeError(f"files must be a list of Files, not {files!r:.100}")
-        stock, ids = self._stock, {checked_file(file).id for file in files}
+        stock, ids = self._stock, checked_ids(files)
         if self._exchange.keeps:
             raise ValueError("this node keeps all files, and other members rely on that; see keep_files")
         self._start()
@@ -133,15 +119,9 @@ class Files:
 
     async def _copy(self, source: Any, draft: Draft) -> None:
         stock = self._stock
-        if isinstance(source, bytes | bytearray | memoryview):
-            source = io.BytesIO(source)
-        if isinstance(source, io.TextIOBase) or not (hasattr(source, "read") or isinstance(source, AsyncIterable)):
-            raise TypeError(f"source must be bytes, a path, a binary stream or an async iterable, not {source!r:.100}")
-        self._check_room(draft, _known_size(source))
+        self._check_room(draft, known_size(source))
         await stock.on_disk(stock.folder.create)
-        async for block in _blocks(source):
-            if not isinstance(block, bytes | bytearray):
-                raise TypeError(f"source must give bytes, not {block!r:.100}; nothing was added")
+        async for block in blocks_of(source):
             self._check_room(draft, len(block))
             await stock.on_disk(draft.write, block)
         if not draft.size:
@@ -149,30 +129,9 @@ class Files:
 
     def _check_room(self, draft: Draft, more: int) -> None:
         size, folder = draft.size + more, self._stock.folder
-        if size > FILE_BYTES_MAX:
-            raise ValueError(f"a file must have at most {FILE_BYTES_MAX:,} bytes, not {size:,}; nothing was added")
+        check_size(size)
         if self._stock.byte_count + size > self._exchange.puller.quota():
             raise StorageFullError(f"the space has no room for a file of {size:,} bytes; raise its limit")
         with folder.storage_errors():
             if not folder.has_room(more):
                 raise StorageFullError(f"{size:,} bytes would take the room in {folder.path} that records need")
-
-
-def _known_size(source: Any) -> int:
-    """Return how many bytes a stream has left, if it can say that without reading them; otherwise 0."""
-    if not isinstance(source, io.FileIO | io.BytesIO | io.BufferedReader | io.BufferedRandom) or not source.seekable():
-        return 0
-    start, end = source.tell(), source.seek(0, os.SEEK_END)
-    return end - source.seek(start)
-
-
-async def _blocks(source: Any) -> AsyncIterator[bytes]:
-    if hasattr(source, "read"):  # first, because iterating over a stream gives lines of any length
-        read = source.read
-        while block := await (
-            read(_BLOCK_BYTES) if iscoroutinefunction(read) else to_thread.run_sync(read, _BLOCK_BYTES)
-        ):
-            yield block
-    else:
-        async for block in source:
-            yield block

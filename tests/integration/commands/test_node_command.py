@@ -9,6 +9,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import make_dataclass
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ import trustme
 
 from calliope import Journal, UntypedEvent
 from replication import Node
+from replication.records import File, Records
 from replication.transports.websocket import PATH
 from tests.unit.personal.people import ADA, Registered
 from tests.unit.personal.replicas import emails, people
@@ -213,3 +215,18 @@ async def test_a_node_archives_old_replicated_events(machine: Machine) -> None:
         with anyio.fail_after(PATIENCE_SECONDS):
             ledger = await journal.event_stream("calliope:removed", UntypedEvent).live_query().run_first()
     assert [gap["stream_id"] for gap in ledger.data["gaps"]] == ["r"]
+
+
+@pytest.mark.soak
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_a_node_keeps_files_in_the_given_folder(machine: Machine) -> None:
+    job = make_dataclass("Job", [("photo", File)])
+    node = Node.open(machine.folder / "a.db", replica_id="a", listen="127.0.0.1:0")
+    async with node, Records.open(node, machine.folder / "index.db") as records:
+        photo = await node.files.add(b"pump")
+        await (await records.collection("jobs", job)).insert(job(photo))
+        options = ["--peer", node.address, "--files", "photos", "--keep-files"]
+        Service(machine.begin("node", "--data", "b.db", "--http", "127.0.0.1:0", *options))
+        await node.sync(PATIENCE_SECONDS)
+    assert (machine.folder / "photos" / photo.id).read_bytes() == b"pump"

@@ -16,7 +16,10 @@ REQUESTS = RECEIPTS
 DOCUMENTS = "calliope:document"
 """The beginning of the keys of Yjs documents; see `calliope/web/documents/document.py`. They are not listed."""
 
-OWN_PREFIXES = (EXPIRY, REQUESTS, DOCUMENTS)
+FILES_ROLL_CALL = "calliope:files roll call"
+"""A keeper changes this key before it deletes files; see `engine/files/collecting.py`. It is not listed."""
+
+OWN_PREFIXES = (EXPIRY, REQUESTS, DOCUMENTS, FILES_ROLL_CALL)
 
 PAGE_KEYS = 1_000
 """How many keys to read at once."""

@@ -10,11 +10,14 @@ from anyio.abc import TaskGroup
 from calliope.errors import JournalClosedError, JournalError
 from calliope.runtime.waking import Changes
 from calliope.stores.replica_store import ReplicaStore
+from crdts import GCounter
 from replication.core.replica import ReplicaCore
 from replication.engine.files.collecting import Collector
 from replication.engine.files.exchange import Exchange
 from replication.engine.files.stock import Stock
+from replication.errors import ReplicationError
 from replication.keys.following.mirror import Mirror
+from replication.keys.names import FILES_ROLL_CALL
 from replication.keys.replicator import Replicator
 
 RECORDS = "calliope:record:"
@@ -48,7 +51,7 @@ class FileUpkeep:
     ) -> None:
         self.stock = Stock(folder, owes=writes and core.hub != core.replica_id)
         self.stock.on_change = self._note_change
-        self.collector = Collector(self.stock, store, core.settings.keep_unused_files_seconds)
+        self.collector = Collector(self.stock, store, core.settings.keep_unused_files_seconds, self._call_roll)
         is_member = core.peer_reports.is_member
         self.exchange = Exchange(self.stock, is_member, self.start, self.catch_up, activity.announce, keeps=keeps)
         self.arrivals: dict[str, Changes] = {}
@@ -127,6 +130,14 @@ class FileUpkeep:
     def close(self) -> None:
         """Refuse further calls."""
         self._is_closed = True
+
+    async def _call_roll(self) -> bool:
+        if self._writes and self.exchange.keeps:
+            try:
+                await self._replicator.update(FILES_ROLL_CALL, GCounter, GCounter.increment)
+            except (JournalClosedError, ReplicationError):  # this node is leaving, or was removed
+                return False
+        return True
 
     async def _keep_looking(self) -> None:
         pause = min(LOOK_SECONDS, max(self._core.settings.keep_unused_files_seconds, 0.1))

@@ -19,7 +19,7 @@ from crdts import CrdtError, Dot, Operation, VersionVector
 from replication.errors import MalformedStateError
 from replication.keys.expiry_times import EXPIRY
 from replication.keys.key_space import changes_value
-from replication.keys.names import REQUESTS
+from replication.keys.names import FILES_ROLL_CALL, REQUESTS
 from replication.keys.states.old_forgetting import NOTICES
 from replication.keys.states.record import decode_record
 from replication.operation.confirmations import Confirmations
@@ -111,7 +111,7 @@ def _event_ids(change: Versioned) -> list[str]:
 
 
 def _is_bookkeeping(key: str) -> bool:
-    return key.startswith((EXPIRY, REQUESTS)) or key in NOTICES
+    return key.startswith((EXPIRY, REQUESTS, FILES_ROLL_CALL)) or key in NOTICES
 
 
 async def _stored_keys(store: ReplicaStore, is_confirmed: Callable[[VersionVector], bool], prefix: str) -> set[str]:

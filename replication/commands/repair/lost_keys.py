@@ -19,7 +19,7 @@ from replication.commands.repair.receipts import Done, Repaired, done_before
 from replication.commands.repair.retries import COUNTERS, Retries, counts_twice
 from replication.errors import KeyTypeError, VersionNotKeptError
 from replication.keys.expiry_times import EXPIRY, expiry_in, register_of
-from replication.keys.names import PAGE_KEYS, REQUESTS
+from replication.keys.names import FILES_ROLL_CALL, PAGE_KEYS, REQUESTS
 from replication.keys.past_values import operations_of, past_value
 from replication.keys.states.endings import ANEW, FORGET
 from replication.keys.states.key_state import KeyState
@@ -83,7 +83,7 @@ class LostKeys:
                     self._ours.setdefault(stored.key, [])
             after = page[-1].key
         for key in list(self._ours):
-            if key.startswith(REQUESTS) or key in (*NOTICES, ROLL_CALLS):
+            if key.startswith(REQUESTS) or key in (*NOTICES, ROLL_CALLS, FILES_ROLL_CALL):
                 state = await self._losing.keys.look(key)
                 for each in self._ours.pop(key):
                     await self._retries.see(each.log_id, each.change, _actions(state, [each]))

@@ -3,6 +3,7 @@
 1. A version without a reference becomes stable. So no member shows one any more, and their offline copies have arrived.
 2. `keep_seconds` pass: for an open form, a file that is not attached yet, or a record that comes back from a backup.
 3. The version of that time becomes stable. So all that members have stored meanwhile has arrived.
+   A keeper first writes an entry, its *roll call*. In a quiet space, absent writers would already hold that version.
 
 A mirror skips a reference that is added and removed at once, although a member may have copied it in between. So the
 collector also searches each new log entry, and repeats the third step after a snapshot, which brings no entries.
@@ -43,12 +44,15 @@ class _Steps(msgspec.Struct):
 
 
 class Collector:
-    """Takes unused files through the steps, which outlast a restart."""
+    """Takes unused files through the steps, which outlast a restart. `call_roll` returns False if it cannot write."""
 
-    def __init__(self, stock: Stock, store: ReplicaStore, keep_seconds: float) -> None:
-        self._stock, self._store, self._keep_seconds = stock, store, keep_seconds
+    def __init__(
+        self, stock: Stock, store: ReplicaStore, keep_seconds: float, call_roll: Callable[[], Awaitable[bool]]
+    ) -> None:
+        self._stock, self._store, self._keep_seconds, self._call_roll = stock, store, keep_seconds, call_roll
         self._steps = _Steps()
         self._change_count = self._saved_count = 0
+        self._looked_at = time.time()
 
     async def load(self) -> None:
         """Read the stored steps. They begin again if the journal has lost their versions, as in a restore."""
@@ -65,7 +69,7 @@ class Collector:
         """When the second step of a file ends, in seconds since 1970; infinity while only members can bring news."""
         steps = self._steps
         due_at = inf if steps.third.ids else min(steps.second.values(), default=inf) + self._keep_seconds
-        return due_at if due_at > time.time() else inf
+        return due_at if due_at > self._looked_at else inf
 
     def spare(self, file_id: str) -> None:
         """End the steps of a file."""
@@ -93,7 +97,7 @@ class Collector:
     async def collect(self, stable: VersionVector, catch_up: Callable[[], Awaitable[None]]) -> None:
         """Take the steps that are possible now. `catch_up` lets the stock see all entries, the stable ones too."""
         steps, stock, searched = self._steps, self._stock, self._store.vector
-        marker = stock.folder.path / FREE_EARLY
+        marker, self._looked_at = stock.folder.path / FREE_EARLY, time.time()
         with stock.folder.storage_errors():
             is_hurried = marker.exists()
         if stock.unused or is_hurried:
@@ -123,7 +127,8 @@ class Collector:
             for file_id in [*steps.third.ids]:
                 await stock.delete(file_id, lambda each: each in steps.third.ids)
                 self.spare(file_id)
-        elif not steps.third.ids and (rested := self._rested(now)):
+        elif not steps.third.ids and self._rested(now) and await self._call_roll():
+            rested = self._rested(now)
             steps.third = _Batch(rested, self._store.vector.to_dict())
             steps.second = {each: since for each, since in steps.second.items() if each not in rested}
         elif steps.first.ids and stable.descends(VersionVector(steps.first.version)):

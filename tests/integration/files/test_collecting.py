@@ -1,11 +1,13 @@
 """Unused files go, and no others."""
 
+import json
 from dataclasses import replace
 
+import anyio
 import pytest
 
-from tests.integration.files.vans import Job, attached, content, server, stored, van
-from tests.integration.spaces.hubs import QUICK, admitted, hub_in, until
+from tests.integration.files.vans import Job, content, server, stored, van
+from tests.integration.spaces.hubs import PATIENCE, QUICK, admitted, hub_in, until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
 
@@ -25,19 +27,39 @@ async def test_removed_replaced_and_never_attached_files_go(tmp_path):
         await until(lambda: stored(tmp_path) == {kept.id, cover.id})
 
 
-async def test_a_closed_space_opens_to_collect_after_visits_that_never_overlap(tmp_path):
-    async with hub_in(tmp_path, settings=replace(QUICK, keep_unused_files_seconds=3), idle_seconds=0.2) as hub:
-        secrets = dict(zip("ab", await admitted(hub, "acme", "a", "b"), strict=True))
-        for number, name in enumerate("abababab"):
-            async with van(tmp_path, name, hub, secret=secrets[name]) as (node, jobs):
-                if number == 0:
-                    photo = await attached(node, jobs, "job", content(1))
-                elif number == 2:
-                    await jobs.delete("job")
+async def test_a_quiet_space_opens_to_collect_and_waits_for_an_offline_undo(tmp_path):
+    def waiting(step: str) -> int:
+        notes = [json.loads(path.read_bytes())[step] for path in tmp_path.glob("hub/**/unused.json")]
+        return sum(len(each.get("ids", each)) for each in notes)
+
+    async def visit(name: str) -> None:
+        async with van(tmp_path, name, hub, secret=secrets[name]) as (node, _):
+            await node.sync()
+        await until(lambda: not any(tmp_path.glob("hub/spaces/**/*-wal")))  # the space has closed
+
+    with anyio.fail_after(2 * PATIENCE):
+        async with hub_in(tmp_path, idle_seconds=0.2) as hub:
+            secrets = dict(zip("ab", await admitted(hub, "acme", "a", "b"), strict=True))
+            await visit("b")
+            async with van(tmp_path, "a", hub, secret=secrets["a"]) as (node, jobs):
+                await jobs.insert(Job(photos := [await node.files.add(content(n)) for n in (1, 2)]), id="job")
                 await node.sync()
-            await until(lambda: not any(tmp_path.glob("hub/spaces/**/*-wal")))
-            assert number > 2 or stored(tmp_path / "hub") == {photo.id}
-        await until(lambda: not stored(tmp_path / "hub"))
+                await node.files.evict(photos)
+                await jobs.delete("job")
+            while waiting("second") < 2:
+                for name in "abab":
+                    await visit(name)
+        async with van(tmp_path, "a", secret=secrets["a"]) as (_, jobs):
+            await jobs.insert(Job(photos[:1]))
+        async with hub_in(tmp_path, settings=replace(QUICK, keep_unused_files_seconds=5), idle_seconds=0.2) as hub:
+            await visit("b")
+            await until(lambda: not waiting("second"))
+            await visit("b")
+            assert stored(tmp_path / "hub") == {photo.id for photo in photos}
+            while photos[1].id in stored(tmp_path / "hub"):
+                for name in "ab":
+                    await visit(name)
+            assert stored(tmp_path / "hub") == {photos[0].id}
 
 
 @pytest.mark.parametrize("news", ["none", "short reference", "snapshot", "added again"])

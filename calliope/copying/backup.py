@@ -19,7 +19,10 @@ from calliope.copying.errors import CopyError, CopyRefusedError
 from calliope.copying.exact import ExactCopy
 from calliope.copying.manifest import (
     ARCHIVE,
+    FORMAT,
+    FORMAT_WITH_FILES,
     JOURNAL,
+    RECORD_FILES,
     Manifest,
     SavedJournal,
     close_for_good,
@@ -29,6 +32,7 @@ from calliope.copying.manifest import (
     write_manifest,
 )
 from calliope.copying.place import NOTE_ID
+from calliope.copying.record_files import add_files, files_in, folders_of, noted_folder
 from calliope.errors import CalliopeError, JournalBusyError
 from calliope.journal import Journal
 from calliope.retention.ledger import LEDGER_ID, ledger_of
@@ -55,10 +59,11 @@ async def back_up(
     folder: Url,
     *,
     archive: Url | None = None,
+    files: Url | None = None,
     ignore_missing_archives: bool = False,
     on_progress: Tell = lambda progress: None,
 ) -> Manifest:
-    """Save a journal and its archive in a new folder; return when the backup is durable and checked.
+    """Save a journal, its archive and its records' files in a new folder; return when all is durable and checked.
 
     Other programs may write, archive and delete meanwhile. The backup has everything that was acknowledged before the
     call. It never contains keys of personal data or the mark file of a node. Only its owner may read it.
@@ -67,19 +72,36 @@ async def back_up(
         journal: the path or URL of the journal. It is only read.
         folder: must not exist, or be empty.
         archive: the path or URL of its archive.
+        files: the folder that its node got as `files`, if it has another path here.
         ignore_missing_archives: accept that archived events are in another archive, or that none is given.
         on_progress: called after each batch from a server.
 
     Raises:
-        CopyRefusedError: the folder is in use, the journal's archive was not given, or the journal is that of a replica
-            on a server.
-        CopyError: the journal or its archive is on NATS, and events were removed during every attempt.
+        CopyRefusedError: the folder is in use, the journal's archive was not given, its folder of files is missing, or
+            the journal is that of a replica on a server.
+        CopyError: a file of a record is damaged; or, on NATS, events were removed during every attempt.
         ArchiveError: the archive belongs to another journal, or lacks events.
         CalliopeError, OSError: a journal is missing or damaged, or the backup cannot be written.
 
     After an error, a cancellation or a kill, there is no backup at `folder`. A kill leaves a folder beside it whose
     name ends with `.partial`; delete that.
     """
+    return await save_backup(
+        journal, folder, archive, files, on_progress, ignore_missing_archives=ignore_missing_archives
+    )
+
+
+async def save_backup(
+    journal: Url,
+    folder: Url,
+    archive: Url | None = None,
+    files: Url | None = None,
+    on_progress: Tell = lambda progress: None,
+    *,
+    ignore_missing_archives: bool,
+    earlier: Path | None = None,
+) -> Manifest:
+    """Do as `back_up`. The files of records that an `earlier` backup has become hard links to those."""
     goal = await to_thread.run_sync(_free_folder, folder)
     async with Journal.open(journal, archive=archive, read_only=True) as live, AsyncExitStack() as stack:
         parts = {JOURNAL: _Part(journal, live.store)}
@@ -87,11 +109,17 @@ async def back_up(
             parts[ARCHIVE] = _Part(archive, live.reader.archive.store)
         for part in parts.values():
             stack.push_async_callback(part.aclose)
+        given = await noted_folder(live.store) if files is None else Path(files)
+        remedy = "name their folder with files (on the command line: --files)"
+        sources = await to_thread.run_sync(folders_of, journal, given, remedy)
+        shared = earlier and earlier / RECORD_FILES
         for _ in range(ATTEMPTS_MAX):
             if not ignore_missing_archives:
                 await _check_archives(live)
             with partial_folder(goal) as partial:
                 if await _saved(live.store, parts, partial, on_progress):
+                    for source in sources:  # after the journal, so that no saved record lacks its file
+                        await to_thread.run_sync(add_files, source, partial / RECORD_FILES, shared)
                     manifest = await _checked(partial, ignore_missing_archives=ignore_missing_archives)
                     await to_thread.run_sync(_publish, partial, manifest, goal)
                     return manifest
@@ -188,7 +216,9 @@ async def _checked(folder: Path, *, ignore_missing_archives: bool) -> Manifest:
         if not ignore_missing_archives:
             await _check_archives(saved)
         kept = saved.reader.archive
-        return Manifest(await SavedJournal.of(saved.store), await SavedJournal.of(kept.store) if kept else None)
+        journals = await SavedJournal.of(saved.store), await SavedJournal.of(kept.store) if kept else None
+    count = len(await to_thread.run_sync(files_in, folder / RECORD_FILES))
+    return Manifest(*journals, FORMAT_WITH_FILES if count else FORMAT, count)
 
 
 async def _check_archives(journal: Journal) -> None:

@@ -2,9 +2,10 @@
 
 A backup is a folder that only its owner may read:
 
-    journal.db    the journal, as a journal file, whichever store it came from
-    archive.db    its archive, if it has one
-    backup.json   the manifest
+    journal.db          the journal, as a journal file, whichever store it came from
+    journal.db-files/   the files of its records, if it has some
+    archive.db          its archive, if it has one
+    backup.json         the manifest
 
 The manifest lets a restore notice a file that is missing, was replaced, or was used as a journal.
 """
@@ -20,14 +21,18 @@ import anyio
 import msgspec
 
 from calliope.copying.errors import CopyRefusedError
+from calliope.copying.record_files import ENDING, files_in
 from calliope.stores.files import sync_folder
 from calliope.stores.protocol import EventStore, head_of
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
 
 JOURNAL, ARCHIVE, MANIFEST = "journal.db", "archive.db", "backup.json"
+RECORD_FILES = JOURNAL + ENDING
 
 FORMAT = 1
+FORMAT_WITH_FILES = 2
+"""Releases that would restore the records without their files refuse it."""
 
 
 class SavedJournal(msgspec.Struct, frozen=True):
@@ -54,11 +59,13 @@ class Manifest(msgspec.Struct, frozen=True):
         journal: the journal.
         archive: its archive, or None.
         format: the version of the folder's layout.
+        file_count: how many files of records it has.
     """
 
     journal: SavedJournal
     archive: SavedJournal | None = None
     format: int = FORMAT
+    file_count: int = 0
 
 
 def write_manifest(folder: Path, manifest: Manifest) -> None:
@@ -80,8 +87,12 @@ def read_manifest(folder: Path) -> Manifest:
         manifest = msgspec.json.decode((folder / MANIFEST).read_bytes(), type=Manifest)
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
         raise CopyRefusedError(f"{folder} is not a complete backup: it has no valid {MANIFEST}") from None
-    if manifest.format != FORMAT:
-        raise CopyRefusedError(f"{folder} is a backup of format {manifest.format}; this version reads format {FORMAT}")
+    if manifest.format not in (FORMAT, FORMAT_WITH_FILES):
+        raise CopyRefusedError(f"{folder} is a backup of format {manifest.format}; this version reads 1 and 2")
+    if (count := len(files_in(folder / RECORD_FILES))) < manifest.file_count:
+        raise CopyRefusedError(
+            f"{folder} is not a complete backup: {RECORD_FILES} has {count:,} of {manifest.file_count:,} files"
+        )
     return manifest
 
 

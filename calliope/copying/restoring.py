@@ -1,7 +1,7 @@
 """`restore`: turns a backup into a journal and its archive again, on any store. It never replaces events.
 
-The archive comes first, so that a restored journal never lacks it. A file appears under its name when it is complete.
-A journal on a server has a snapshot while it is incomplete, and nothing else opens it until then.
+The archive and the files of records come first, so that a restored journal never lacks them. A file appears under its
+name when it is complete. An incomplete journal on a server has a snapshot, and nothing else opens it until then.
 """
 
 import os
@@ -19,6 +19,7 @@ from calliope.copying.manifest import (
     ARCHIVE,
     JOURNAL,
     MANIFEST,
+    RECORD_FILES,
     Manifest,
     SavedJournal,
     close_for_good,
@@ -27,6 +28,7 @@ from calliope.copying.manifest import (
     save_file,
 )
 from calliope.copying.place import NOTE_ID
+from calliope.copying.record_files import FOLDER_FACT, beside, noted_folder, restore_files
 from calliope.retention.reader import WholeReader
 from calliope.runtime.shown_url import without_password
 from calliope.stores.files import sync_folder
@@ -46,7 +48,12 @@ _UNFINISHED = StoredType("calliope.restoring", 1)
 
 
 async def restore(
-    folder: Url, journal: Url, *, archive: Url | None = None, on_progress: Tell = lambda progress: None
+    folder: Url,
+    journal: Url,
+    *,
+    archive: Url | None = None,
+    files: Url | None = None,
+    on_progress: Tell = lambda progress: None,
 ) -> Manifest:
     """Restore a backup; return when the journal and its archive are durable and checked.
 
@@ -56,6 +63,7 @@ async def restore(
         folder: a folder that `back_up` wrote. It is only read.
         journal: a path that does not exist, or the URL of a missing or empty journal.
         archive: the same for the archive. It is needed exactly if the backup has one.
+        files: the folder for the files of records, if the node gets one as `files`. Files that are there stay.
         on_progress: called after each batch to a server.
 
     Raises:
@@ -72,8 +80,9 @@ async def restore(
         raise CopyRefusedError(f"the backup {folder} {need} archive (on the command line: --archive)")
     if archive is not None and _place(archive) == _place(journal):
         raise CopyRefusedError(f"the journal and its archive need two places, but both are {_place(journal)}")
+    place = None if files is None else Path.cwd() / files
     async with AsyncExitStack() as stack:
-        steps = [await _planned(saved / JOURNAL, manifest.journal, journal, stack, on_progress)]
+        steps = [await _planned(saved / JOURNAL, manifest.journal, journal, stack, on_progress, place)]
         if archive is not None and manifest.archive is not None:
             steps.insert(0, await _planned(saved / ARCHIVE, manifest.archive, archive, stack, on_progress))
         for step in steps:
@@ -82,7 +91,9 @@ async def restore(
     return manifest
 
 
-async def _planned(file: Path, expected: SavedJournal, url: Url, stack: AsyncExitStack, tell: Tell) -> Step | None:
+async def _planned(
+    file: Path, expected: SavedJournal, url: Url, stack: AsyncExitStack, tell: Tell, files: Path | None = None
+) -> Step | None:
     """Check one file and its target; return the step that restores it, or None if an earlier call has done that."""
     source = await opener(file, "full", read_only=True)()
     stack.push_async_callback(source.aclose)
@@ -91,11 +102,16 @@ async def _planned(file: Path, expected: SavedJournal, url: Url, stack: AsyncExi
             f"{file} is journal {found.id} up to position {found.position}, but {MANIFEST} expects journal"
             f" {expected.id} up to position {expected.position}: the file was changed after the backup"
         )
-    path = path_of(url)
+    path, has_files = path_of(url), file.name == JOURNAL and file.with_name(RECORD_FILES).exists()
     if path is None and not is_on_server(url):
         raise CopyRefusedError(f"a restore needs a path or the URL of a server, not {url}")
     if path is not None and await to_thread.run_sync(_is_free, path):
-        return partial(_restore_file, file, path)
+        if files is None and has_files and (noted := await noted_folder(source)):
+            raise CopyRefusedError(
+                f"the node of this backup had its files in {noted}: name that or a new folder with files (on the"
+                " command line: --files)"
+            )
+        return partial(_restore_file, file, path, files)
     if path is not None and file.name != ARCHIVE:
         raise _in_use(url)
     target = await opener(url, "full", read_only=path is not None, unfinished=True)()
@@ -105,7 +121,7 @@ async def _planned(file: Path, expected: SavedJournal, url: Url, stack: AsyncExi
             return None
         if path is not None or await head_of(target) or is_of_replica(target):
             raise _in_use(url)
-    if is_of_replica(source):
+    if is_of_replica(source) or has_files:
         raise CopyRefusedError(f"{file} belongs to a replica, so it can be restored only to a file")
     if not isinstance(target, RestorableStore) or (found.position and not await can_keep_positions(source, target)):
         raise CopyRefusedError(
@@ -115,7 +131,7 @@ async def _planned(file: Path, expected: SavedJournal, url: Url, stack: AsyncExi
     return partial(_restore_on_server, WholeReader(source), target, tell)
 
 
-async def _restore_file(file: Path, path: Path) -> None:
+async def _restore_file(file: Path, path: Path, files: Path | None) -> None:
     frozen = FrozenFile(file)
     with partial_folder(path) as folder:
         try:
@@ -126,8 +142,12 @@ async def _restore_file(file: Path, path: Path) -> None:
         store = await SqliteStore.open(folder / JOURNAL)
         try:
             await note_restore(store, store, system_clock())
+            if await noted_folder(store) != files:
+                await store.remember(FOLDER_FACT, None if files is None else bytes(files))
         finally:
             await close_for_good(store)
+        if file.name == JOURNAL:
+            await to_thread.run_sync(restore_files, file.with_name(RECORD_FILES), files or beside(path))
         await to_thread.run_sync(_publish, folder / JOURNAL, path)
 
 

@@ -15,28 +15,34 @@ from replication.commands.journals import (
     existing,
     journal_option,
 )
-from replication.commands.output import echo, progress
+from replication.commands.output import counted, echo, progress
 
 
 @click.command("backup")
 @click.argument("names", metavar="[JOURNAL] FOLDER", nargs=-1, required=True)
 @journal_option
 @archive_option
+@click.option("--files", metavar="FOLDER", help="The folder that the node got as files=, if it has another path here.")
 @click.option("--ignore-missing-archives", is_flag=True, help="Accept that archived events are not in the backup.")
 def make_backup(
-    names: tuple[str, ...], journal: str | None, archive: str | None, *, ignore_missing_archives: bool
+    names: tuple[str, ...],
+    journal: str | None,
+    archive: str | None,
+    files: str | None,
+    *,
+    ignore_missing_archives: bool,
 ) -> None:
     """Save JOURNAL and its archive in the new FOLDER, while other programs write and archive.
 
-    The backup shows one moment, and every event in it is checked. FOLDER appears only when it is complete, and only you
-    may read it. Keys of personal data and the mark file of a node are never part of a backup.
+    The backup shows one moment, and has the files of records. Every event and file is checked. FOLDER appears only when
+    it is complete, and only you may read it. Keys of personal data and the mark file of a node are never part of it.
     """
     journal, folder = chosen_with("folder", names, journal)
     existing(journal, read_only=True, archive=archive)
     progress.show("saving the journal")
     with checked_arguments():
         save = partial(back_up, journal, folder, archive=archive, ignore_missing_archives=ignore_missing_archives)
-        manifest = anyio.run(partial(save, on_progress=show_progress))
+        manifest = anyio.run(partial(save, files=files, on_progress=show_progress))
     echo(f"{folder}: saved {_described(manifest)}")
 
 
@@ -45,7 +51,8 @@ def make_backup(
 @click.argument("named", metavar="[JOURNAL]", required=False)
 @journal_option
 @click.option("--archive", metavar="ARCHIVE", help="The new place of the archive, if the backup has one.")
-def restore_backup(folder: str, named: str | None, journal: str | None, archive: str | None) -> None:
+@click.option("--files", metavar="FOLDER", help="The folder for the files of records, if the node gets one as files=.")
+def restore_backup(folder: str, named: str | None, journal: str | None, archive: str | None, files: str | None) -> None:
     """Restore the backup in FOLDER as JOURNAL: a path that does not exist, or a missing or empty journal on a server.
 
     The journal has its id and its positions again, so offsets, skipped events and the archive stay valid. Nothing is
@@ -54,10 +61,12 @@ def restore_backup(folder: str, named: str | None, journal: str | None, archive:
     journal = chosen(named, journal)
     progress.show("restoring the journal")
     with checked_arguments():
-        manifest = anyio.run(partial(restore, folder, journal, archive=archive, on_progress=show_progress))
+        manifest = anyio.run(partial(restore, folder, journal, archive=archive, files=files, on_progress=show_progress))
     echo(f"{shown(journal)}: restored {_described(manifest)}")
 
 
 def _described(manifest: Manifest) -> str:
     journal = f"journal {manifest.journal.id} up to position {manifest.journal.position:,}"
+    if manifest.file_count:
+        journal += f", and {counted(manifest.file_count, 'file')}"
     return journal if manifest.archive is None else f"{journal}, with its archive"

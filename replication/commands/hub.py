@@ -52,7 +52,7 @@ _archives_option = click.option(
 
 _JOBS = {
     "Run the hub": ("serve", "list"),
-    "Manage spaces": ("add-space", "token", "limit", "delete-space"),
+    "Manage spaces": ("add-space", "token", "limit", "free-files", "delete-space"),
     "Manage devices": ("add-device", "secret", "revoke"),
     "Back up and move": ("backup", "restore", "restored", "move-out", "move-in"),
 }
@@ -247,6 +247,18 @@ def limit(data: str, space: str, mib: int | None, *, default: bool) -> None:
     note(f"space {space} has the limit of {'the hub' if mib is None else f'{mib:,} MiB'}")
 
 
+@hub.command("free-files")
+@_folder_option
+@click.argument("space")
+def free_files(data: str, space: str) -> None:
+    """Delete the unused files of SPACE early.
+
+    Files that no record refers to otherwise stay for 30 days. The hub still waits for all writing devices.
+    """
+    _call(data, lambda registry: registry.free_files(space))
+    note(f"the hub deletes the unused files of {space} when all its writing devices have synced")
+
+
 @hub.command("backup")
 @_folder_option
 @click.argument("folder")
@@ -351,6 +363,8 @@ def _space_cells(folder: Folder, space: SpaceSummary) -> list[str]:
     if space.bytes_max is not None:  # the files can be larger than the limit, and have free room
         is_full = has_reached(folder, space.journal.parent.name, space.name, space.bytes_max)
         size += f", limit {space.bytes_max:,} ({'full' if is_full else 'not full'})"
+    if space.file_bytes:
+        size += f", files: {space.file_bytes:,} bytes"
     devices = f"devices: {space.device_count}" + ("" if space.state == "served" else f" ({space.state})")
     return [space.name, devices, size, str(space.journal)]
 

@@ -6,13 +6,16 @@ from pathlib import Path
 import anyio
 import click
 
+from calliope.copying import CopyRefusedError
+from calliope.copying.manifest import JOURNAL, MANIFEST, read_manifest
+from calliope.copying.record_files import files_in, folders_of, is_whole, noted_folder
 from calliope.errors import JournalBusyError
 from calliope.journal import Journal
 from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, path_of
 from calliope.verification import Damage, Verification, verify_journal
 from replication.commands.journals import checked_arguments, chosen, journal_option
-from replication.commands.output import echo, progress
+from replication.commands.output import counted, echo, progress
 from replication.commands.output.key_notes import described
 from replication.records.inspection.counts import count_keys
 
@@ -27,8 +30,9 @@ def verify(file: str | None, journal: str | None) -> None:
     """Read JOURNAL completely, and report whether it is whole.
 
     This reads every page, including free ones, the write-ahead log, every event and every index, and decodes every CRDT
-    key and record. It changes nothing, and other programs can write meanwhile. The exit code is 0 if the journal is
-    whole, 1 if it is damaged (with a list of what and where), and 2 if the file is not a journal.
+    key and record. It checks the files of records that are on this node. It changes nothing, and other programs can
+    write meanwhile. The exit code is 0 if the journal is whole, 1 if it is damaged (with a list of what and where), and
+    2 if the file is not a journal.
 
     It does not have your classes, so it cannot tell whether a record fits its class, or decode a CRDT of your own.
     """
@@ -59,13 +63,32 @@ async def _check_keys(verification: Verification) -> str:
     try:
         async with Journal.open(verification.path, read_only=True) as journal:
             counts = await count_keys(journal, decodes_all=True)
+            noted = await noted_folder(journal.store)
     except JournalBusyError as error:
         return f"; its keys have the right checksums, but were not decoded: {error}"
     verification.damages += [Damage(f"key {key!r}", reason) for key, reason in counts.damaged.items()]
+    files = _check_files(verification, noted)
     if not counts:
-        return ""
+        return files
     rest = f" but {counts.unreadable:,}, whose type or changes this command does not know" if counts.unreadable else ""
-    return f"; {described(counts)}, all decoded{rest}"
+    return f"; {described(counts)}, all decoded{rest}{files}"
+
+
+def _check_files(verification: Verification, noted: Path | None) -> str:
+    """Add the damaged files of records to a verification, and describe the files."""
+    path = Path(verification.path)
+    try:
+        if path.name == JOURNAL and path.with_name(MANIFEST).exists():
+            read_manifest(path.parent)  # it counts the files
+            noted = None  # that is the folder of the original
+        folders = folders_of(path, noted, "run the command where the node runs")
+    except CopyRefusedError as error:
+        verification.damages.append(Damage("files", str(error)))
+        return ""
+    files = [file for folder in folders for file in files_in(folder)]
+    damaged = [file for file in files if not is_whole(file, file.name) and file.exists()]
+    verification.damages += [Damage(str(file), "it does not match its checksum") for file in damaged]
+    return f"; {counted(len(files), 'file')}" if files else ""
 
 
 def _described(found: Verification) -> str:

@@ -7,11 +7,15 @@ import secrets
 import sqlite3
 import time
 from collections.abc import Callable
-from typing import Self
+from typing import Any, Self
 
 import anyio
 import anyio.to_thread
 
+from calliope.copying.record_files import beside, files_in
+from calliope.stores.files import open_beside, sync_folder
+from replication.engine.files.file import size_of
+from replication.engine.files.folder import FREE_EARLY
 from replication.errors import SpaceError
 from replication.spaces.folder import Folder, checked_path
 from replication.spaces.nodes import HUB_ID
@@ -248,6 +252,23 @@ class Registry:
         await self._refuse_old_hub()
         await self._change(space, lambda connection, space_id: set_detail(connection, space_id, "bytes_max", bytes_max))
 
+    async def free_files(self, space: str) -> None:
+        """Let the hub delete the files that no record refers to now, without `Settings.keep_unused_files_seconds`.
+
+        The hub deletes them later, when all writing devices have synced: an absent one may still refer to them.
+
+        Raises:
+            SpaceError: the space is unknown.
+        """
+
+        def ask(connection: sqlite3.Connection, space_id: str) -> None:
+            if (files := beside(self.folder.journal(space_id))).is_dir():
+                os.close(open_beside(files / FREE_EARLY, self.folder.registry))
+                sync_folder(files)
+                connection.execute("UPDATE spaces SET due = 0 WHERE id = ?", (space_id,))
+
+        await self._change(space, ask)
+
     async def delete_space(self, space: str) -> None:
         """Disconnect the devices of a space, and delete its secrets and files. The devices keep their copies.
 
@@ -270,11 +291,13 @@ class Registry:
         query = f"SELECT name, id, ({count}), bytes_max, coalesce(nullif(pause, ''), 'served')"
         query += " FROM spaces LEFT JOIN details ON space = id WHERE NOT is_deleted ORDER BY name"
         rows, folder = await self.tables.rows(query), self.folder
-        return await anyio.to_thread.run_sync(
-            lambda: [
-                SpaceSummary(name, folder.journal(id_), folder.file_bytes(id_), *rest) for name, id_, *rest in rows
-            ]
-        )
+
+        def summary(name: str, space_id: str, device_count: int, bytes_max: int | None, state: Any) -> SpaceSummary:
+            journal = folder.journal(space_id)
+            attached = sum(size_of(file.name) for file in files_in(beside(journal)))
+            return SpaceSummary(name, journal, folder.file_bytes(space_id), device_count, bytes_max, state, attached)
+
+        return await anyio.to_thread.run_sync(lambda: [summary(*row) for row in rows])
 
     async def devices(self, space: str) -> list[Device]:
         """Return the devices that a space has or had, in the order of their names.

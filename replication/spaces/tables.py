@@ -121,6 +121,7 @@ class SpaceSummary:
         device_count: how many devices can connect.
         bytes_max: its own size limit; None if that of the hub applies.
         state: "served"; "moved" after `move_out`; "restoring" or "arriving" until a restore or `move_in` has ended.
+        file_bytes: the size of the files of its records.
     """
 
     name: str
@@ -129,6 +130,7 @@ class SpaceSummary:
     device_count: int
     bytes_max: int | None = None
     state: Literal["served", "moved", "restoring", "arriving"] = "served"
+    file_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)

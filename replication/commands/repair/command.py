@@ -9,11 +9,13 @@ from pathlib import Path
 import anyio
 import click
 
+from calliope.copying.record_files import files_in, folders_of, noted_folder
 from calliope.journal import Journal
 from replication.commands.journals import existing
 from replication.commands.output import Listing, echo, format_option, note, progress, safe
 from replication.commands.repair.findings import INCOMPLETE, Finding
 from replication.commands.repair.repairing import Repair
+from replication.errors import ReplicationError
 from replication.node import Node
 
 SUMMARY_MAX = 100
@@ -58,7 +60,7 @@ def repair(
     named = (losing, losing_archive), (kept, kept_archive)
     one, other = [existing(url, read_only=True, archive=archive) for url, archive in named]
     node = partial(Node.open, kept, offline=True, archive=kept_archive) if write else None
-    findings = anyio.run(partial(_repair, one, other, save, node, force=force))
+    findings = anyio.run(partial(_repair, losing, one, other, save, node, force=force))
     headers = ["outcome", "kind", "name", "content"]
     Listing("item", headers, _cells, Finding.line, form).show(findings, lambda each: list(map(_one_line, each.reasons)))
     for line in _advice(findings, save, has_written=write):
@@ -68,21 +70,35 @@ def repair(
 
 
 async def _repair(
-    losing: Journal, kept: Journal, save: Path | None, open_node: Callable[..., Node] | None, *, force: bool
+    url: str, losing: Journal, kept: Journal, save: Path | None, open_node: Callable[..., Node] | None, *, force: bool
 ) -> list[Finding]:
     async with losing:
         async with kept:
             progress.show("comparing the journals")
             found = await Repair.of(losing, kept)
             findings = await found.findings(save)
+            kept_folder = await noted_folder(kept.store)
         if open_node is None or not found.has_lost_entries:
             return findings
         found.check_writable(force=force)
-        async with open_node(replica_id=found.kept_replica_id) as node:
+        folders = folders_of(url, await noted_folder(losing.store), "put it there; nothing was written")
+        async with open_node(replica_id=found.kept_replica_id, files=kept_folder) as node:
             progress.show("writing")
+            await _carry_files([file for folder in folders for file in files_in(folder)], node)
             found = await Repair.of(losing, node.journal)  # only now can no other node change the journal
             await found.write(node)
             return await found.findings(save)
+
+
+async def _carry_files(files: list[Path], node: Node) -> None:
+    """Add the files of the losing side before its records. The node collects those that no record needs."""
+    for file in files:
+        try:
+            added = await node.files.add(file)
+        except ValueError as error:
+            raise ReplicationError(f"the kept journal cannot take {file}, so no change was written: {error}") from None
+        if added.id != file.name:
+            raise ReplicationError(f"{file} is damaged, so no change was written: replace or delete it")
 
 
 def _cells(finding: Finding) -> list[str]:

@@ -1,7 +1,7 @@
 """The stored format of a hub's backup, and of a space that moves. Only its owner may read it.
 
     hub-backup.json           the manifest: what the registry knows of each space, including secrets and tokens
-    spaces/ID/journal.db      with `backup.json`: a backup of the journal, as `calliope backup` writes it
+    spaces/ID/journal.db      with `backup.json` and `journal.db-files`: what `calliope backup` writes
     spaces/ID/files/          the application's files, if the space has no keys
     keys/ID/store/keys.db     the keys of personal data
     keys/ID/files/            the application's files, if the space has keys: views hold personal data in plain text
@@ -19,7 +19,7 @@ from typing import Annotated
 
 import msgspec
 
-from calliope.copying.manifest import new_file
+from calliope.copying.manifest import FORMAT_WITH_FILES, new_file
 from calliope.stores.files import sync_folder
 from replication.errors import SpaceError
 from replication.spaces.tables import DeviceRow
@@ -93,8 +93,8 @@ def read_manifest(folder: Path) -> Manifest:
     """Return the manifest in a folder, or raise `SpaceError`."""
     try:
         stored = (folder / MANIFEST).read_bytes()
-        if (found := msgspec.json.decode(stored, type=_Format).format) != FORMAT:
-            raise SpaceError(f"{folder} has the format {found}, but this release reads only {FORMAT}")
+        if (found := msgspec.json.decode(stored, type=_Format).format) not in (FORMAT, FORMAT_WITH_FILES):
+            raise SpaceError(f"{folder} has the format {found}, but this release reads only 1 and 2")
         return msgspec.json.decode(stored, type=Manifest)
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
         advice = "".join(f"; name one of the backups in it, such as {newest}" for newest in backups_in(folder)[:1])

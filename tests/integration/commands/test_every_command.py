@@ -54,6 +54,7 @@ USES = {
     "hub token": "acme --data hub",
     "hub secret": "acme ana --data hub",
     "hub limit": "acme 5 --data hub",
+    "hub free-files": "acme --data hub",
     "hub backup": "backups --data hub",
     "hub restore": "saved acme --data hub",
     "hub move-out": "acme leaving --data hub",

@@ -1,5 +1,7 @@
 """Backups, restores, moves and repairs include the files of records, or fail and say why."""
 
+# ruff: noqa: ASYNC240 - the files are tiny
+
 import json
 import shutil
 import sys
@@ -16,7 +18,7 @@ from calliope.copying import CopyError, CopyRefusedError, back_up, record_files,
 from replication import Node
 from replication.commands.application import application
 from replication.records import File, Records
-from replication.spaces import Registry, SpaceError, back_up_hub, move_in, move_out, restore_hub, restore_space
+from replication.spaces import Registry, back_up_hub, move_in, move_out, restore_hub, restore_space
 from replication.spaces.backups import saving
 from tests.integration.spaces.hubs import add, admitted, device, hub_in, until
 from tests.samples import for_each_sample
@@ -27,6 +29,11 @@ pytestmark = pytest.mark.anyio
 @dataclass
 class Job:
     photo: File
+
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
 
 
 @pytest.fixture(autouse=True)
@@ -179,7 +186,7 @@ async def test_backups_of_a_hub_share_files_and_notice_one_that_arrives_alone(tm
         assert (await back_up_hub(registry, "backups")).copied == ["acme"]
         damage(early)
         last = await back_up_hub(registry, "backups")
-        with pytest.raises(SpaceError, match=f"{early.name} is damaged"):
+        with pytest.raises(CopyError, match=f"{early.name} is damaged"):
             await move_out(registry, "acme", "moving")
     assert next(last.folder.rglob(early.name)).stat().st_nlink == 4
     shutil.rmtree("hub")

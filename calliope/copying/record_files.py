@@ -1,4 +1,4 @@
-"""The files of a node's records, as backups see them. `replication/engine/files/folder.py` describes their folder.
+"""The files of a node's records, as backups see them. "Stored formats" in the manual describes their folder.
 
 A file never changes, and its name has its checksum. So backups can share it, and a restore only adds files: peers bring
 later records back, but may have evicted their files. The plain functions wait for the disk.
@@ -36,7 +36,8 @@ def is_whole(path: Path, file_id: str) -> bool:
     """Return whether a path has the bytes that an id names."""
     try:
         with path.open("rb") as opened:
-            return hashlib.file_digest(opened, "sha256").hexdigest() == file_id[-64:]
+            digest = hashlib.file_digest(opened, "sha256")
+            return file_id.endswith(f"-{opened.tell()}-{digest.hexdigest()}")
     except FileNotFoundError:
         return False
 
@@ -58,7 +59,6 @@ async def note_folder(store: ReplicaStore, facts: dict[str, bytes], folder: Path
     """Store the folder that a node was given. A start without one, as by a command, keeps a folder that exists."""
     noted = facts.get(FOLDER_FACT)
     if folder is not None:
-        await anyio.to_thread.run_sync(_create, folder)  # a backup takes a missing one for lost
         if noted != bytes(folder):
             await store.remember(FOLDER_FACT, bytes(folder))
     elif noted is not None and not await anyio.Path(os.fsdecode(noted)).exists():
@@ -91,7 +91,8 @@ def add_files(source: Path, target: Path, shared: Path | None = None) -> None:
     with suppress(FileNotFoundError):
         if (found := (source / "format").read_text(errors="replace").strip()) not in ("", "1"):
             raise CopyRefusedError(f"{source} has the format {found:.20}, but this release reads only 1")
-    _create(target)
+    target.mkdir(0o700, parents=True, exist_ok=True)
+    sync_folder(target.parent)
     for file in files:
         anyio.from_thread.check_cancelled()
         if not is_whole(target / file.name, file.name) and not (shared and _linked(shared / file.name, target)):
@@ -99,20 +100,6 @@ def add_files(source: Path, target: Path, shared: Path | None = None) -> None:
     for mark in source.glob("*.unsent"):
         (target / mark.name).touch()
     sync_folder(target)
-
-
-def restore_files(source: Path, target: Path, shared: Path | None = None) -> None:
-    """Do as `add_files`, for a journal that goes back in time. The collection of unused files begins again."""
-    if target.is_dir():
-        (target / "unused.json").unlink(missing_ok=True)
-        sync_folder(target)
-    add_files(source, target, shared)
-
-
-def _create(folder: Path) -> None:
-    if not folder.is_dir():
-        folder.mkdir(0o700, parents=True, exist_ok=True)
-        sync_folder(folder.parent)
 
 
 def _linked(file: Path, target: Path) -> bool:

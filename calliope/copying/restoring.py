@@ -28,7 +28,7 @@ from calliope.copying.manifest import (
     save_file,
 )
 from calliope.copying.place import NOTE_ID
-from calliope.copying.record_files import FOLDER_FACT, beside, noted_folder, restore_files
+from calliope.copying.record_files import FOLDER_FACT, add_files, beside, noted_folder
 from calliope.retention.reader import WholeReader
 from calliope.runtime.shown_url import without_password
 from calliope.stores.files import sync_folder
@@ -147,7 +147,7 @@ async def _restore_file(file: Path, path: Path, files: Path | None) -> None:
         finally:
             await close_for_good(store)
         if file.name == JOURNAL:
-            await to_thread.run_sync(restore_files, file.with_name(RECORD_FILES), files or beside(path))
+            await to_thread.run_sync(add_files, file.with_name(RECORD_FILES), files or beside(path))
         await to_thread.run_sync(_publish, folder / JOURNAL, path)
 
 

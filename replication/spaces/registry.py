@@ -262,7 +262,8 @@ class Registry:
         """
 
         def ask(connection: sqlite3.Connection, space_id: str) -> None:
-            if (files := beside(self.folder.journal(space_id))).is_dir():
+            files = beside(self.folder.journal(space_id))
+            if any(files.glob("file-*")):  # otherwise the request would wait, and apply to later files
                 os.close(open_beside(files / FREE_EARLY, self.folder.registry))
                 sync_folder(files)
                 connection.execute("UPDATE spaces SET due = 0 WHERE id = ?", (space_id,))

@@ -32,7 +32,7 @@ from calliope.copying.manifest import (
     write_manifest,
 )
 from calliope.copying.place import NOTE_ID
-from calliope.copying.record_files import add_files, files_in, folders_of, noted_folder
+from calliope.copying.record_files import add_files, folders_of
 from calliope.errors import CalliopeError, JournalBusyError
 from calliope.journal import Journal
 from calliope.retention.ledger import LEDGER_ID, ledger_of
@@ -42,6 +42,7 @@ from calliope.stores.files import sync_folder
 from calliope.stores.opening import frozen, is_on_server, path_of
 from calliope.stores.protocol import EventStore
 from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.replica.record_files import files_in, noted_folder
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
 

@@ -21,9 +21,9 @@ import anyio
 import msgspec
 
 from calliope.copying.errors import CopyRefusedError
-from calliope.copying.record_files import ENDING, files_in
 from calliope.stores.files import sync_folder
 from calliope.stores.protocol import EventStore, head_of
+from calliope.stores.replica.record_files import ENDING, files_in
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
 

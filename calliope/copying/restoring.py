@@ -28,13 +28,14 @@ from calliope.copying.manifest import (
     save_file,
 )
 from calliope.copying.place import NOTE_ID
-from calliope.copying.record_files import FOLDER_FACT, add_files, beside, noted_folder
+from calliope.copying.record_files import add_files
 from calliope.retention.reader import WholeReader
 from calliope.runtime.shown_url import without_password
 from calliope.stores.files import sync_folder
 from calliope.stores.opening import is_on_server, opener, path_of
 from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
 from calliope.stores.record import Selection, StoredType
+from calliope.stores.replica.record_files import FOLDER_FACT, beside, noted_folder
 from calliope.stores.restoring import UNFINISHED_ID, RestorableStore, note_restore
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile

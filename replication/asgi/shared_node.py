@@ -14,6 +14,7 @@ from calliope import JournalClosedError, Source
 from calliope.limits import checked_number
 from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, path_of
+from calliope.stores.replica.record_files import ENDING
 from crdts.causality.log_vector import LogVector
 from replication.asgi.dialogues import watched
 from replication.asgi.key_calls import KeyCalls
@@ -21,7 +22,6 @@ from replication.asgi.shared_application import SharedApplication
 from replication.asgi.shared_files import SharedFiles, file_calls
 from replication.asgi.shared_records import SharedBackend
 from replication.asgi.shared_replicator import SharedReplicator
-from replication.engine.files.folder import ENDING
 from replication.http_api.access import Handler
 from replication.http_api.answers import RefusedRequestError, refusal
 from replication.http_api.feeds import FEEDS, FEEDS_MAX

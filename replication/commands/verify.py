@@ -8,11 +8,12 @@ import click
 
 from calliope.copying import CopyRefusedError
 from calliope.copying.manifest import JOURNAL, MANIFEST, read_manifest
-from calliope.copying.record_files import files_in, folders_of, is_whole, noted_folder
+from calliope.copying.record_files import folders_of
 from calliope.errors import JournalBusyError
 from calliope.journal import Journal
 from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, path_of
+from calliope.stores.replica.record_files import files_in, is_whole, noted_folder
 from calliope.verification import Damage, Verification, verify_journal
 from replication.commands.journals import checked_arguments, chosen, journal_option
 from replication.commands.output import counted, echo, progress

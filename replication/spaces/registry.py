@@ -12,8 +12,8 @@ from typing import Any, Self
 import anyio
 import anyio.to_thread
 
-from calliope.copying.record_files import beside, files_in
 from calliope.stores.files import open_beside, sync_folder
+from calliope.stores.replica.record_files import beside, files_in
 from replication.engine.files.file import size_of
 from replication.engine.files.folder import FREE_EARLY
 from replication.errors import SpaceError

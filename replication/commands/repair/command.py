@@ -9,8 +9,9 @@ from pathlib import Path
 import anyio
 import click
 
-from calliope.copying.record_files import files_in, folders_of, noted_folder
+from calliope.copying.record_files import folders_of
 from calliope.journal import Journal
+from calliope.stores.replica.record_files import files_in, noted_folder
 from replication.commands.journals import existing
 from replication.commands.output import Listing, echo, format_option, note, progress, safe
 from replication.commands.repair.findings import INCOMPLETE, Finding

@@ -14,7 +14,8 @@ import anyio
 import pytest
 from click.testing import CliRunner
 
-from calliope.copying import CopyError, CopyRefusedError, back_up, record_files, restore
+from calliope.copying import CopyError, CopyRefusedError, back_up, restore
+from calliope.stores.replica.record_files import FOLDER_FACT
 from replication import Node
 from replication.commands.application import application
 from replication.records import File, Records
@@ -86,7 +87,7 @@ def damage(file: Path) -> None:
 async def test_a_restored_node_has_its_files_and_still_owes_them():
     async with van() as node:
         assert (await back_up("van.db", "sunday")).format == 1
-        assert record_files.FOLDER_FACT not in await node.journal.store.remembered()
+        assert FOLDER_FACT not in await node.journal.store.remembered()
         await attach(node, "pump")
         assert "and 1 file" in await command("backup van.db monday")
     assert (await restore("monday", "new.db")).format == 2

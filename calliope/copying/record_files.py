@@ -15,7 +15,7 @@ import anyio
 from calliope.copying.errors import CopyError, CopyRefusedError
 from calliope.stores.files import sync_folder
 from calliope.stores.opening import path_of
-from calliope.stores.replica.record_files import beside, files_in, is_whole
+from calliope.stores.replica.record_files import KEEPERS, beside, files_in, is_whole
 
 
 def folders_of(journal: str | os.PathLike[str], given: Path | None, remedy: str) -> list[Path]:
@@ -46,6 +46,9 @@ def add_files(source: Path, target: Path, shared: Path | None = None) -> None:
             _copy(file, target)
     for mark in source.glob("*.unsent"):
         (target / mark.name).touch()
+    if (source / KEEPERS).exists() and not (target / KEEPERS).exists():
+        with shutil.copyfile(source / KEEPERS, target / KEEPERS).open("rb+") as written:
+            os.fsync(written.fileno())
     sync_folder(target)
 
 

@@ -18,6 +18,9 @@ is_id = re.compile(ID).fullmatch
 ENDING = "-files"
 """After the name of a journal."""
 
+KEEPERS = "keepers.json"
+"""Names the members that have confirmed files. When one is removed, the files count as unsent again."""
+
 FOLDER_FACT = "files_folder"
 """The absolute path that a node got as `files`. No node opens it unasked: a copy of the journal has the fact too."""
 

@@ -5,6 +5,7 @@ import errno
 
 import pytest
 
+from calliope.copying import back_up, restore
 from replication import FileUnavailableError, HandoverError, Node, QuorumTimeoutError
 from replication.engine.files import messages
 from replication.engine.files.file import id_of
@@ -134,12 +135,15 @@ async def test_a_full_disk_of_a_keeper_leaves_no_part(tmp_path, monkeypatch):
         await node.sync(PATIENCE)
 
 
-async def test_the_removal_of_a_keeper_takes_its_confirmations_back(tmp_path):
+async def test_the_removal_of_a_keeper_takes_its_confirmations_back_even_after_a_restore(tmp_path):
     async with server(tmp_path, "relay", keep_files=False) as (relay, _):
         async with server(tmp_path, "north", relay) as (north, _), van(tmp_path, "van", north, relay) as (node, jobs):
             await attached(node, jobs, "a", content(1))
             await node.sync(PATIENCE)
-        async with van(tmp_path, "van", relay) as (node, jobs):
+        await back_up(tmp_path / "van.db", tmp_path / "backup")
+        (restored := tmp_path / "restored").mkdir()
+        await restore(tmp_path / "backup", restored / "van.db")
+        async with van(restored, "van", relay) as (node, jobs):
             await node.sync()
             await node.remove("north")
             assert await jobs.unsynced() == {"a"}

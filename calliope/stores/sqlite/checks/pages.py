@@ -11,12 +11,16 @@ from calliope.errors import CorruptJournalError
 from calliope.stores.sqlite.checks.damage import DAMAGES_MAX, Damage, span
 from calliope.stores.sqlite.files.first_page import was_rewritten
 from calliope.stores.sqlite.files.high_water_mark import Marked
-from calliope.stores.sqlite.files.page import PAGE_BYTES, check_page, is_sealed, is_surely_unsealed, is_unsealed
+from calliope.stores.sqlite.files.page import (
+    LOCK_PAGE,
+    PAGE_BYTES,
+    check_page,
+    is_sealed,
+    is_surely_unsealed,
+    is_unsealed,
+)
 from calliope.stores.sqlite.files.view import SqliteView
 from calliope.stores.sqlite.schema import pages_of_other_tables
-
-LOCK_PAGE = 1 + 2**30 // PAGE_BYTES
-"""SQLite locks bytes of this page and never writes to it (https://sqlite.org/fileformat2.html#the_lock_byte_page)."""
 
 TORN_READS_MAX = 5
 """How often a page is read again because a writer may be writing it at that moment."""

@@ -18,6 +18,9 @@ SECTOR_BYTES = 512
 
 NO_CHECKSUM = bytes(RESERVED_BYTES)
 
+LOCK_PAGE = 1 + 2**30 // PAGE_BYTES
+"""SQLite locks bytes of this page and never writes to it (https://sqlite.org/fileformat2.html#the_lock_byte_page)."""
+
 FILE_HEADER_BYTES = 100
 """The first page contains the header of the file before its own content."""
 

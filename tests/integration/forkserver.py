@@ -14,6 +14,7 @@ FORKING.set_forkserver_preload(
         "calliope.stores.nats.adapter",
         "calliope.stores.postgres.adapter",
         "replication.transports.websocket",
+        "tests.integration.files.machine.commands",
         "tests.integration.journals.first_starts",
         "tests.integration.nats.replica_scribe",
         "tests.integration.nodes.journal_clerks",

@@ -12,7 +12,10 @@ from replication.engine.files.peer import Peer
 from replication.operation.file_upkeep import FileUpkeep
 from replication.operation.syncing import LOOK_SECONDS, Syncing
 
-NO_KEEPER = "no connected member keeps files; that needs a hub, or a node that listens, of release 0.6.0 or later"
+NO_KEEPER = (
+    "no connected member keeps files; that needs a hub, or a node that listens, of release 0.6.0 or later. "
+    "Without a SQLite journal, that node needs files=FOLDER"
+)
 
 _UNFINISHED = "the transfer has not ended in time"
 
@@ -20,8 +23,8 @@ _UNFINISHED = "the transfer has not ended in time"
 class FileWaits:
     """Each wait returns why it has failed, or an empty text. Without a deadline, it ends at the first obstacle."""
 
-    def __init__(self, upkeep: FileUpkeep, syncing: Syncing) -> None:
-        self._upkeep, self._syncing = upkeep, syncing
+    def __init__(self, upkeep: FileUpkeep, syncing: Syncing, why_alone: Callable[[], str]) -> None:
+        self._upkeep, self._syncing, self._why_alone = upkeep, syncing, why_alone
         self._exchange, self._stock = upkeep.exchange, upkeep.stock
 
     async def fetch(self, file_id: str, deadline: float) -> str:
@@ -31,7 +34,7 @@ class FileWaits:
         def obstacle() -> str:
             if any(file_id in peer.available for peer in exchange.members):
                 return puller.why_not(file_id)
-            return "no connected member has it yet" if exchange.keepers else NO_KEEPER
+            return self._no_keeper() or "no connected member has it yet"
 
         puller.awaited[file_id] += 1
         changes = arrivals.setdefault(file_id, Changes())
@@ -105,7 +108,7 @@ class FileWaits:
         return reason and f"this node lacks files: {reason}"
 
     def _no_keeper(self) -> str:
-        return "" if self._exchange.keepers else NO_KEEPER
+        return "" if self._exchange.keepers else self._why_alone() or NO_KEEPER
 
     async def _wait(
         self,
@@ -125,7 +128,8 @@ class FileWaits:
                 return ""
             rounds = {peer: rounds.get(peer) or exchange.begin_round(peer) for peer in members}
             reason, seconds = obstacle() if len(met) == len(members) else "", deadline - anyio.current_time()
-            has_hope = may_connect(not reason) and not exchange.keepers
+            # A parting keeper may return at once: a space that wakes begins a new conversation.
+            has_hope = (may_connect(not reason) or bool(exchange.parting)) and not exchange.keepers
             if seconds <= 0 or (reason and deadline == inf and not has_hope):
                 return reason or _UNFINISHED
             pause = min(2 * pause, LOOK_SECONDS)

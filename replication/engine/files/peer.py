@@ -6,7 +6,7 @@ Invariant: it remembers only ids that this node holds or wants. So no peer can f
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from math import inf
-from typing import TypeVar, cast
+from typing import Any, Generic, TypeVar
 
 import anyio
 from anyio.abc import TaskGroup
@@ -17,15 +17,17 @@ from replication.errors import ConnectionLostError, MalformedMessageError
 M = TypeVar("M", bound=FileMessage)
 
 PIECE_SECONDS = 0.25
-"""About how long a piece is on its way. One travels at a time, so no write waits longer behind a file."""
+"""About how long a piece is on its way. So no write waits longer behind a file."""
 
 _SMALLEST_PIECE_BYTES = 2048
 
 
 @dataclass
-class _Question:
+class _Question(Generic[M]):
+    message: M
+    sent_at: float = field(default_factory=anyio.current_time)
     ended: anyio.Event = field(default_factory=anyio.Event)
-    answer: FileMessage | None = None
+    answer: M | None = None
 
 
 class Peer:
@@ -51,8 +53,9 @@ class Peer:
         self.their_refusal = self.our_refusal = ""
         self.is_talking = self.is_pulling = self._is_closed = False
         self._send = send
-        self._open: dict[type, _Question] = {}
-        self._answering: set[type] = set()
+        self._open: dict[tuple[type, int], _Question[Any]] = {}
+        self._answering: set[tuple[type, int]] = set()
+        self._ahead: _Question[Read] | None = None
         self._piece_bytes, self._fastest = _SMALLEST_PIECE_BYTES, inf
 
     @property
@@ -62,22 +65,18 @@ class Peer:
 
     async def ask(self, message: M) -> M:
         """Send a question and return its answer, or raise `ConnectionLostError`."""
-        while (earlier := self._open.get(type(message))) is not None:
-            await earlier.ended.wait()
-        question = _Question()
-        if not self._is_closed:
-            self._open[type(message)] = question
-            self._send(message)
-            await question.ended.wait()
-        if question.answer is None:
-            raise ConnectionLostError(f"the connection to {self.name} is over")
-        return cast(M, question.answer)
+        return await self._answer_to(await self._sent(message))
 
     async def read(self, file_id: str, offset: int, left: int) -> bytes:
         """Return the next piece of a file, and fit the size of pieces to the link."""
-        count, began = min(left, self._piece_bytes), anyio.current_time()
-        content = (await self.ask(Read(file_id, offset, count))).content
-        seconds = anyio.current_time() - began
+        question, self._ahead = self._ahead, None
+        if question is None or (question.message.id, question.message.offset) != (file_id, offset):
+            question = await self._sent(Read(file_id, offset, min(left, self._piece_bytes)))
+        count, lane = question.message.count, 1 - question.message.lane
+        if self._piece_bytes == PIECE_BYTES and left > count:  # on a fast link, the two ends must not take turns
+            self._ahead = await self._sent(Read(file_id, offset + count, min(left - count, PIECE_BYTES), lane=lane))
+        content = (await self._answer_to(question)).content
+        seconds = anyio.current_time() - question.sent_at
         self._fastest = min(self._fastest, seconds)  # about the latency, which holds up no write
         if len(content) == self._piece_bytes:
             size = int(count * PIECE_SECONDS / max(seconds - self._fastest, PIECE_SECONDS / 2))
@@ -89,11 +88,11 @@ class Peer:
 
         async def reply() -> None:
             made = await answer(self, message)
-            made.is_answer = True
+            made.is_answer, made.lane = True, message.lane
             self._answering.remove(kind)
             self._send(made)
 
-        kind = type(message)
+        kind = type(message), message.lane
         if message.is_answer and kind in self._open:
             question = self._open.pop(kind)
             question.answer = message
@@ -102,10 +101,26 @@ class Peer:
             self._answering.add(kind)
             self.tasks.start_soon(reply)
         else:
-            raise MalformedMessageError(f"a {kind.__name__} of files is out of turn")
+            raise MalformedMessageError(f"a {type(message).__name__} of files is out of turn")
 
     def close(self) -> None:
         """End the open questions."""
         self._is_closed = True
         while self._open:
             self._open.popitem()[1].ended.set()
+
+    async def _sent(self, message: M) -> _Question[M]:
+        while (earlier := self._open.get((type(message), message.lane))) is not None:
+            await earlier.ended.wait()
+        question = _Question(message)
+        if not self._is_closed:
+            self._open[type(message), message.lane] = question
+            self._send(message)
+        return question
+
+    async def _answer_to(self, question: _Question[M]) -> M:
+        if not self._is_closed:
+            await question.ended.wait()
+        if question.answer is None:
+            raise ConnectionLostError(f"the connection to {self.name} is over")
+        return question.answer

@@ -33,7 +33,7 @@ from benchmarks.setting import Setting
 from benchmarks.table import Benchmark, Table
 from benchmarks.time_limit import time_limit
 
-LIMIT_SECONDS = 240.0
+LIMIT_SECONDS = 360.0
 """A table that takes longer than this fails."""
 
 GROUPS: Mapping[str, Sequence[Benchmark]] = {

@@ -124,7 +124,7 @@ def small_files(setting: Setting) -> Table:
                 van.stop()
                 van.start()
                 began = time.perf_counter()
-                van.call(sync)
+                van.call(_sync_patiently)
                 return 1000 * (time.perf_counter() - began) / count
 
         return Contender(f"{count:,} files", setting.in_folder(measure), target)
@@ -183,8 +183,15 @@ async def _small_write(device: Device, pause_seconds: float) -> float:
 
 
 async def _attach_many(device: Device, count: int) -> None:
-    for _ in range(count):
-        await _insert(device, await device.node.files.add(os.urandom(2000)))
+    for start in range(0, count, 100):
+        photos = await asyncio.gather(
+            *[device.node.files.add(os.urandom(2000)) for _ in range(min(100, count - start))]
+        )
+        await device.jobs.insert([Job([photo]) for photo in photos])
+
+
+async def _sync_patiently(device: Device) -> None:
+    await device.node.sync()
 
 
 @asynccontextmanager

@@ -163,8 +163,10 @@ class Story:
         self.attach(self._lazy[0])
         self.evict(self._lazy[0])
         self.attach(device)
+        self._disconnect(self._lazy[0])
         self._hub.call(commands.restore, self._backup)
-        self._connect(*self._devices)  # the lost records must return within the 30 days
+        self.collect(device)  # only the absent device may still have the records of those files
+        self._connect(*self._devices)
 
     def lose_disk(self, device: Process) -> None:
         """Lose files that the hub has confirmed. None was evicted since the backup: that is a stated limit."""

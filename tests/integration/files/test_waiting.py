@@ -1,5 +1,6 @@
 """Calls wait for a keeper that is about to return, and say why there is none."""
 
+import anyio
 import pytest
 
 from replication import FileUnavailableError, Node, QuorumTimeoutError
@@ -26,6 +27,20 @@ async def test_evict_and_fetch_wake_a_sleeping_space(tmp_path):
             assert not node.files.has(photo)
             await displace()
             assert (await node.files.fetch(photo)).read_bytes() == content(1)
+
+
+async def test_a_file_that_wakes_its_space_shows_no_problem(tmp_path):
+    async with hub_in(tmp_path, open_max=1, idle_seconds=0.2) as hub:
+        (secret,) = await admitted(hub, "acme", "van")
+        await admitted(hub, "other")
+        async with van(tmp_path, "van", hub, secret=secret) as (node, jobs):
+            await node.sync()
+            async with hub.space("other"):
+                await attached(node, jobs, "job", content(1))
+                assert (await node.sync_status()).files_to_send == 1
+            while not (status := node._monitor.status()).is_synced:  # in each turn of the event loop
+                assert status.problem is None
+                await anyio.lowlevel.checkpoint()
 
 
 async def test_a_device_without_a_connection_says_why(tmp_path):

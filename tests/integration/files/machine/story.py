@@ -145,7 +145,9 @@ class Story:
     def collect(self, _: Process) -> None:
         """End the 30 days on all nodes, and wait until each has noticed it."""
         self._sync()
-        markers = [self._site.files_of(each) / "free-early" for each in (self._hub, *self._devices)]
+        folders = map(self._site.files_of, (self._hub, *self._devices))
+        # As in `free_files`: a node that has started without files has no task that could notice it.
+        markers = [folder / "free-early" for folder in folders if any(folder.glob("file-*"))]
 
         def have_noticed() -> None:
             self._hub.call(commands.missing)  # keeps the space open

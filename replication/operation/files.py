@@ -40,7 +40,7 @@ class Files:
             StorageFullError, StorageError: there is no room, or the disk has failed.
             ReadOnlyJournalError: this node is a reader.
 
-        An error or a cancellation leaves no part of the file.
+        An error or a cancellation leaves no half file. A complete one may stay until it is collected as unused.
         """
         self._start()
         stock, draft = self._stock, self._stock.folder.draft()
@@ -67,6 +67,8 @@ class Files:
         Raises:
             FileUnavailableError: it cannot be downloaded now. The next call continues with what has arrived.
             StorageError: the disk has failed.
+
+        A cancelled download also keeps what has arrived.
         """
         file_id, seconds = checked_file(file).id, checked_timeout_or_none(timeout)
         deadline = inf if seconds is None else anyio.current_time() + seconds
@@ -86,11 +88,13 @@ class Files:
         return set(self._stock.missing)
 
     async def evict(self, files: Iterable[File]) -> None:
-        """Delete this node's copy of each file that a member who keeps files has, and verifies now. The others stay.
+        """Delete this node's copies of files. A file stays unless a keeper, such as the hub, verifies its copy now.
 
         Raises:
-            QuorumTimeoutError: no such member answers. An earlier confirmation is not enough: disks can be lost.
+            QuorumTimeoutError: no keeper answers. An earlier confirmation is not enough: disks can be lost.
             ValueError: this node keeps all files.
+
+        After an error or a cancellation, some of the copies may already be deleted.
         """
         stock, ids = self._stock, checked_ids(files)
         if self._exchange.keeps:

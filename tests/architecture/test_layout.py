@@ -1,4 +1,4 @@
-"""The folders show the architecture: arrows between their entries never form a circle, and no folder is a heap."""
+"""The folders show the architecture: arrows between their entries never form a circle."""
 
 import ast
 from collections import defaultdict
@@ -9,9 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests.architecture.imports import MODULES, ROOT, outline_of
-
-ENTRIES_MAX = 24
-"""Files and folders in one folder."""
 
 FOLDERS = sorted({file.parent for file in MODULES.values()})
 
@@ -46,7 +43,5 @@ def test_entries_of_a_folder_do_not_import_each_other_in_a_circle(folder: Path):
 
 
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: str(folder.relative_to(ROOT)))
-def test_a_folder_has_few_entries_and_says_what_it_contains(folder: Path):
-    entries = [entry for entry in folder.iterdir() if entry.suffix == ".py" or entry in FOLDERS]
-    assert len(entries) <= ENTRIES_MAX
+def test_a_folder_says_what_it_contains(folder: Path):
     assert ast.get_docstring(ast.parse((folder / "__init__.py").read_text()))

@@ -26,6 +26,7 @@ WRITERS = {
     "write_backup": ["backup-1.tar.gz"],
     "write_bookmarks": ["bookmarks-1.db.gz"],
     "write_documents 1": ["documents-1.db.gz", "node-documents-1.db.gz"],
+    "write_files": ["files-1.tar.gz"],
     "write_hub_backup": ["hub-backup-1.tar.gz"],
     "write_outbox outbox-1.sql": ["outbox-1.sql"],
     "write_personal tests/data/stored/personal-2.tar.gz": ["personal-2.tar.gz"],

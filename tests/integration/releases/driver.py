@@ -30,6 +30,7 @@ COMMITS = {
     "0.3.0": "6b1ff1ff993b5a1ed37e8fe7e11cf7519918b238",
     "0.4.0": "8267b721efcf083d6c7412ee9d621477b239b660",
     "0.5.0": "e4af0949cdcb3d011cc7c05e77d4d5077d336ba7",
+    "0.6.0": "95ccb9d4707e9cda5b5d6c967f7cee7ca54565b2",
 }
 LAST_RELEASE = list(COMMITS)[-1]
 PACKAGES = ("calliope", "crdts", "replication")

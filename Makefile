@@ -7,8 +7,10 @@ WORKERS ?= 4
 ARGS ?=
 # `make soak FULL=1` runs all seeds and examples instead of a tenth, and new seeds too.
 export FULL
-# `selected` and `one` leave out variants of tests; see tests/selection.py. Only CI and a plain `make test` use them.
+# `selected` leaves out variants of tests; see tests/selection.py. Only CI and a plain `make test` use it.
 VARIANTS ?= $(if $(ARGS),all,$(if $(filter test,$@),selected,all))
+# With a PART, only some of the heavy tests run; see tests/rotation.py. Only CI uses it.
+PART ?=
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -32,9 +34,9 @@ OLDER_TESTS := -o testpaths="tests/integration/outbox tests/integration/reaching
 	$(addprefix tests/integration/domain/test_view_,changes.py engines.py moments.py)" \
 	$(addprefix --ignore=tests/integration/,outbox/test_psycopg.py outbox/test_relays.py reaching/test_behind_a_pooler.py)
 
-LOWEST_TESTS = -o testpaths="tests/unit tests/contract" $(if $(filter one,$(VARIANTS)),-k "quick or TestPostgresStore or TestNatsStore")
+LOWEST_TESTS := -o testpaths="tests/unit tests/contract"
 
-RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS)
+RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS) $(if $(PART),--part=$(PART))
 PYTEST = $(BIN)/python $(RUN_TESTS)
 
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
@@ -89,7 +91,7 @@ slow: $(VENV)/.has-dev  ## the tests between quick and long; they need PostgreSQ
 test-all: $(VENV)/.has-dev  ## the quick and the slow tests
 	$(PYTEST) --dist worksteal -m "not soak" $(ARGS)
 
-release-check:  ## the stages of CI, with every variant of every test
+release-check:  ## every variant of every test, also with other versions of Python and of libraries
 	bash .ci/run all
 
 # Side by side, each run uses the cores while the other one starts, ends or waits for servers.

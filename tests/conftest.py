@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import find, settings, strategies
 
-from tests import selection
+from tests import rotation, selection
 from tests.folders import folder_in_memory
 from tests.hanging import Watchdog
 from tests.marks import noting_marks
@@ -30,6 +30,7 @@ collect_ignore = ["desktop", "windows"]  # `make desktop` and `make windows` hav
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(selection)
+    pluginmanager.register(rotation)
 
 
 def pytest_configure(config: pytest.Config) -> None:

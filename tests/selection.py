@@ -6,12 +6,10 @@ A test with several parameters has a variant for each combination. With `--varia
 * event loops, and the drivers of one database, take turns: each occurs in each file, but not in each test;
 * a quick variant is preferred to a slow one, and all contract tests stay but the long ones;
 * the marker `release_check` leaves a test out, and `release_check(sample=3)` all but three of its variants.
-
-`--variants=one` keeps one variant of each test. It is for environments that differ only in the versions of libraries.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Hashable, Iterator
 
 import pytest
 
@@ -26,23 +24,21 @@ TAKING_TURNS = {
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--variants", choices=["all", "selected", "one"], default="all", help="see tests/selection.py")
+    parser.addoption("--variants", choices=["all", "selected"], default="all", help="see tests/selection.py")
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Iterator[None]:
     if config.getoption("variants") == "selected":  # before `-m`, so that the stages of CI divide one selection
-        _keep(config, items, _selected)
+        _keep_selected(config, items)
     yield
-    if config.getoption("variants") == "one":
-        _keep(config, items, _one_of_each)
 
 
-def _keep(config: pytest.Config, items: list[pytest.Item], choose: Callable[..., Iterable[pytest.Item]]) -> None:
+def _keep_selected(config: pytest.Config, items: list[pytest.Item]) -> None:
     files = defaultdict(lambda: defaultdict(list))
     for item in items:
         files[item.path][item.nodeid.partition("[")[0]].append(item)
-    kept = {item for tests in files.values() for item in choose([*map(_allowed, tests.values())])}
+    kept = {item for tests in files.values() for item in _selected([*map(_allowed, tests.values())])}
     config.hook.pytest_deselected(items=[item for item in items if item not in kept])
     items[:] = [item for item in items if item in kept]
 
@@ -53,10 +49,6 @@ def _allowed(variants: list[pytest.Item]) -> list[pytest.Item]:
     count = min((marks[item].kwargs.get("sample", 0) for item in marked), default=0)
     sample = {marked[number * len(marked) // count] for number in range(count)}
     return [item for item in variants if not marks[item] or item in sample]
-
-
-def _one_of_each(tests: list[list[pytest.Item]]) -> Iterator[pytest.Item]:
-    return (variants[number % len(variants)] for number, variants in enumerate(tests) if variants)
 
 
 def _selected(tests: list[list[pytest.Item]]) -> Iterator[pytest.Item]:

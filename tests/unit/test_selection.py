@@ -70,6 +70,5 @@ def test_the_selection_has_each_value_and_row(tmp_path):
     }
 
 
-@pytest.mark.parametrize(("variants", "counts"), [("all", [1, 6, 6, 3, 3, 3, 1, 10]), ("one", [1] * 7)])
-def test_all_variants_run_or_one_of_each_test(tmp_path, variants, counts):
-    assert [len(each) for each in collected(tmp_path, variants).values()] == counts
+def test_all_variants_run_without_a_selection(tmp_path):
+    assert [len(each) for each in collected(tmp_path, "all").values()] == [1, 6, 6, 3, 3, 3, 1, 10]

@@ -8,6 +8,7 @@ from tests.integration.releases.driver import COMMITS, LAST_RELEASE, THIS_RELEAS
 from tests.integration.releases.ledger import Ledger
 
 
+@pytest.hookimpl(tryfirst=True)  # otherwise the order of the parts of an id depends on when pytest loads this file
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Run a test that takes `old` with each earlier release, or with those that its marker `releases` names."""
     if "old" in metafunc.fixturenames:

@@ -1,0 +1,138 @@
+"""The changes between two copies of a map or list, found by identity first.
+
+Copies share the entries that have not changed (`crdts.map_entries`). This module finds the other entries without a step
+in Python for each key, and passes only them to `crdts.value_changes`.
+
+Invariant: the result equals that of `changes_between` for the whole values, in the same order.
+"""
+# ruff: noqa: SLF001 - this module is a part of the types
+
+from collections.abc import Callable, Iterator
+from itertools import compress, count, filterfalse, islice
+from operator import is_not
+from typing import Any
+
+from crdts.causality.wire import encode
+from crdts.crdt_type import CrdtType
+from crdts.elements import distinct, in_order, restored_item, thaw
+from crdts.elements.copies import read_unwatched
+from crdts.lww_map import LWWMap
+from crdts.map_entries import Entries, shown_in
+from crdts.maps import ORMap
+from crdts.or_list import ITEMS, ORList
+from crdts.value_changes import ValueChange, _changes, _changes_of_map
+
+Path = tuple[Any, ...]
+
+
+def shares_parts(value: CrdtType) -> bool:
+    """Return whether comparing copies of a value is faster than comparing its plain values."""
+    return type(value) in _COMPARISONS and value._clock.table.may_share
+
+
+def is_empty(value: Any) -> bool:
+    """Return whether a value for which `shares_parts` holds is empty, without reading all of it."""
+    if type(value) is ORList:
+        return not any(map(value._held_part(ITEMS)._has, value._names()))
+    return not any(map(value._has, value._stores()[0]))
+
+
+def changes_between_copies(before: CrdtType, after: CrdtType) -> tuple[ValueChange, ...]:
+    """Return the changes between two copies of a CRDT. The parts that they share are not read."""
+    return read_unwatched(tuple, _differences((), before, after))
+
+
+def _differences(path: Path, before: CrdtType, after: CrdtType) -> Iterator[ValueChange]:
+    compare = _COMPARISONS.get(type(after)) if type(before) is type(after) else None
+    yield from (compare or _differences_of_values)(path, before, after)
+
+
+def _differences_of_values(path: Path, before: CrdtType, after: CrdtType) -> Iterator[ValueChange]:
+    return _changes(path, before.value, after.value, after)
+
+
+def _differences_of_lww_maps(path: Path, before: LWWMap[Any, Any], after: LWWMap[Any, Any]) -> Iterator[ValueChange]:
+    keys = _unshared_keys(before._writes.held, after._writes.held)
+    if _has_twins(before, keys) or _has_twins(after, keys):
+        return _differences_of_values(path, before, after)
+    old = {shown: thaw(before._latest(key)[1]) for shown, key in _in_order_of_value(before, keys)}
+    new = {shown: thaw(after._latest(key)[1]) for shown, key in _in_order_of_value(after, keys)}
+    return _changes_of_map(path, old, new, None)
+
+
+def _differences_of_maps(path: Path, before: ORMap[Any], after: ORMap[Any]) -> Iterator[ValueChange]:
+    keys = _unshared_keys(before._entries, after._entries)
+    if _has_twins(before, keys) or _has_twins(after, keys):
+        yield from _differences_of_values(path, before, after)
+        return
+    old = {shown: shown_in(before._entries[key]) for shown, key in _in_order_of_value(before, keys)}
+    new = {shown: shown_in(after._entries[key]) for shown, key in _in_order_of_value(after, keys)}
+    removed = {key: part.value for key, part in old.items() if key not in new}
+    added = {key: part.value for key, part in new.items() if key not in old}
+    if removed or added:
+        yield ValueChange(path, removed, added)
+    for key in filter(old.__contains__, new):
+        yield from _differences((*path, key), old[key], new[key])
+
+
+def _differences_of_lists(path: Path, before: ORList[Any], after: ORList[Any]) -> Iterator[ValueChange]:
+    """Yield one change: the part between the equal items at both ends."""
+    old, new = _items_of(before), _items_of(after)
+    start = _count_equal(old, new)
+    kept = _count_equal(old[start:][::-1], new[start:][::-1])
+    removed = [shown_in(item).value for item in old[start : len(old) - kept]]
+    added = [shown_in(item).value for item in new[start : len(new) - kept]]
+    if removed or added:
+        yield ValueChange((*path, start), removed, added)
+
+
+_COMPARISONS: dict[type, Callable[[Path, Any, Any], Iterator[ValueChange]]] = {
+    LWWMap: _differences_of_lww_maps,
+    ORMap: _differences_of_maps,
+    ORList: _differences_of_lists,
+}
+
+
+def _unshared_keys(before: dict[Any, Any], after: dict[Any, Any]) -> list[Any]:
+    """Return the keys under which two dictionaries do not have the same object. Only these take a step in Python."""
+    if len(before) <= len(after):  # usually no key has left, so the old keys have their places and need no lookup
+        places = list(compress(count(), map(is_not, after.values(), before.values())))
+        keys = _keys_at(after, places)
+        if keys == _keys_at(before, places):
+            return [*keys, *islice(reversed(after), len(after) - len(before))]
+    keys = list(compress(after, map(is_not, after.values(), map(before.get, after))))
+    added_count = sum(key not in before for key in keys)
+    if len(before) + added_count > len(after):
+        keys += filterfalse(after.__contains__, before)
+    return keys
+
+
+def _keys_at(entries: dict[Any, Any], places: list[int]) -> list[Any]:
+    """Return the keys at some ascending places of a dictionary."""
+    keys = list(islice(entries, places[-1] + 1)) if places else []
+    return list(map(keys.__getitem__, places))
+
+
+def _has_twins(crdt_map: Any, keys: list[Any]) -> bool:
+    """Return whether a map has several keys that equal one of some stored keys; see `crdts.elements.equal`."""
+    return any(len(crdt_map._forms_there(restored_item(key))) > 1 for key in keys if type(key) is not str)
+
+
+def _in_order_of_value(crdt_map: Any, keys: list[Any]) -> Iterator[tuple[Any, Any]]:
+    """Yield those of some stored keys that a map has, each after what users see of it, in the order of its `value`."""
+    there = in_order(list(filter(crdt_map._has, keys)))
+    if len(there) > 1 and not {str}.issuperset(map(type, crdt_map._stores()[0])):
+        there.sort(key=encode)  # one key of another type changes the order of all; see `in_order`
+    return zip(distinct(there), there, strict=True)
+
+
+def _items_of(items: ORList[Any]) -> list[Entries]:
+    """Return the entries of the items, in order."""
+    return list(filter(None, map(items._held_part(ITEMS)._entries.get, items._names())))
+
+
+def _count_equal(before: list[Entries], after: list[Entries]) -> int:
+    """Return how many items at the start of two lists have equal values."""
+    unshared = compress(count(), map(is_not, before, after))
+    differing = (index for index in unshared if shown_in(before[index]).value != shown_in(after[index]).value)
+    return next(differing, min(len(before), len(after)))

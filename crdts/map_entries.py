@@ -1,0 +1,167 @@
+"""The entries of an `ORMap`, which the map shares with its copies until one of them changes an entry (copy-on-write).
+
+A copy duplicates only the two dictionaries of keys. From then on neither map owns an entry. Before a map changes one,
+`_own` replaces it by a copy. If that is a map again, it shares its entries in the same way. So a change copies only the
+dictionaries on its path, and the value at the end of the path. Persistent maps would save the dictionaries too, but
+they reorder keys and slow down every write.
+
+A value refers to the `ReplicaTable` of the map that made it. A copy numbers the replicas as its original did, so the
+dots of a shared value are valid in both. The rest of that table belongs to another object, and maybe to another thread.
+There are three ways to a value:
+
+    shown_at, _stored   return the map's own value. Use it at once: the map's next copy shares it.
+    _read               reads what a program gets, and notes its lists and dictionaries only in this map's table.
+    held_at, _held      return a value that may be shared. Do not change it, and do not hand out its `value`.
+
+Invariants:
+    A shared entry never changes, so other threads can encode and copy it.
+    A map that notes what it hands out (`crdts.elements.copies`) keeps its own entries when it is copied.
+    So does a map that contains a type that may not be shared.
+"""
+# ruff: noqa: SLF001 - a map drives the CRDTs in it by the parts that their authors write
+
+from collections.abc import Callable, Collection, Iterator
+from itertools import chain
+from operator import attrgetter
+from typing import Any, Self, TypeAlias
+
+from crdts.causality.clock import Dormant
+from crdts.causality.packed_dots import Dots, Join, Unsharing
+from crdts.crdt_type import CrdtType
+from crdts.elements.collecting import K, _Map
+from crdts.elements.copies import is_watched, read_unwatched
+from crdts.elements.equal import Keyed
+
+_value_of = attrgetter("value")
+
+
+class Entry:
+    """A value in an `ORMap`, and the dots of the updates that keep it there; () if it is removed or new."""
+
+    __slots__ = ("dots", "value")
+
+    def __init__(self, dots: Dots, value: CrdtType) -> None:
+        self.dots = dots
+        self.value = value
+
+
+Entries: TypeAlias = dict[str, Entry]
+"""The entries of one key, by the names of their types."""
+
+
+class _MapOfEntries(_Map[K, Any], Keyed):
+    """The state of an `ORMap`, and the ways to its entries."""
+
+    __slots__ = ("_dormant", "_entries", "_equals", "_owned", "_removed")
+
+    def _bottom(self) -> None:
+        self._entries: dict[Any, Entries] = {}
+        self._removed: dict[Any, Entries] = {}  # entries without dots that still hold places
+        self._owned: set[Any] | None = None  # the keys whose entries no other map has; None: all keys
+        self._dormant = Dormant(self._clock.table, self._clock.depth + 1)
+        self._equals = None
+
+    def _stores(self) -> tuple[Collection[Any], ...]:
+        return (self._entries,)
+
+    def _has(self, key: Any) -> bool:
+        return key in self._entries
+
+    def _held(self, key: Any) -> Entries:
+        """Return the entries of a key, removed ones included. They may be shared."""
+        return {**self._removed.get(key, {}), **self._entries.get(key, {})}
+
+    def _all_held(self) -> Iterator[tuple[Any, str, Entry]]:
+        """Yield all entries with their keys and types, removed ones included. They may be shared."""
+        for key, entries in chain(self._entries.items(), self._removed.items()):
+            for type_name, entry in entries.items():
+                yield key, type_name, entry
+
+    def _stored(self, key: Any) -> Entries:
+        """Return the map's own entries of a key, removed ones included."""
+        if self._owned is not None and (key in self._entries or key in self._removed):
+            self._own(key)
+        return {**self._removed.get(key, {}), **self._entries.get(key, {})}
+
+    def _read(self, key: Any, read: Callable[[Any], Any] = _value_of) -> Any:
+        """Return the `value` of the CRDT that is shown under a stored key, or what a function reads from that CRDT."""
+        entries = self._entries[key]
+        value = entries[min(entries)].value
+        if self._owned is None or not value._lends or key in self._owned:
+            return read(value)
+        if is_watched(self):  # only the map's own value notes in this map's table what it hands out
+            self._own(key)
+            return read(shown_in(self._entries[key]))
+        return read_unwatched(read, value)
+
+    def _put(self, key: Any, entries: Entries) -> None:
+        """Keep the entries that still have dots or hold places. The value of an entry without dots is empty."""
+        shown = {type_name: entry for type_name, entry in entries.items() if entry.dots}
+        removed = {name: entry for name, entry in entries.items() if not entry.dots and entry.value._holds_places()}
+        for store, left in ((self._entries, shown), (self._removed, removed)):
+            if left:
+                store[key] = left
+            else:
+                store.pop(key, None)
+        if self._owned and not (shown or removed):
+            self._owned.discard(key)
+
+    def _owned_keys(self) -> set[Any]:
+        """Return the keys whose entries no other map has, removed ones included."""
+        return {*self._entries, *self._removed} if self._owned is None else set(self._owned)
+
+    def _own(self, key: Any) -> None:
+        """Replace the entries of a key by copies if they are shared. The key may be missing."""
+        if self._owned is not None and key not in self._owned:
+            self._copy_entries((key,), Unsharing(self._clock.table))
+            self._owned.add(key)
+
+    def _own_all(self) -> None:
+        if self._owned is not None:
+            shared = {*self._entries, *self._removed} - self._owned
+            self._copy_entries(shared, Unsharing(self._clock.table))
+            self._owned = None
+
+    def _share(self, other: Self, join: Join) -> None:
+        """Make this empty map a copy of another one."""
+        self._entries, self._removed = other._entries.copy(), other._removed.copy()
+        self._equals, self._owned = other._equals, set()
+        their_table = other._clock.table
+        self._clock.table.has_sequences |= their_table.has_sequences
+        if type(join) is Unsharing:  # the other map is a shared value, and so is everything in it
+            return
+        if their_table.may_share and their_table.copies is None:
+            other._owned = set()
+            return
+        self._copy_entries(other._owned_keys(), join)  # the other map keeps its own entries; see the invariants
+        self._owned = None if other._owned is None else set(other._owned)
+
+    def _copy_entries(self, keys: Collection[Any], join: Join) -> None:
+        for store in (self._entries, self._removed):
+            for key in filter(store.__contains__, keys):
+                copies = {}
+                for type_name, entry in store[key].items():
+                    value = entry.value._inside(self._dormant)
+                    value._join(entry.value, join)
+                    copies[type_name] = Entry(entry.dots, value)
+                store[key] = copies
+
+
+def shown_in(entries: Entries) -> CrdtType:
+    """Return the CRDT that a map shows for the entries of a key."""
+    return entries[min(entries)].value
+
+
+def held_at(crdt_map: _MapOfEntries[Any], key: Any) -> CrdtType:
+    """Return the CRDT that a map shows under a key, which may be shared; KeyError if there is none."""
+    entries = crdt_map._entries.get(key if type(key) is str else crdt_map._found(key))
+    if entries is None:
+        raise KeyError(key)
+    return entries[min(entries)].value
+
+
+def shown_at(crdt_map: _MapOfEntries[Any], key: Any) -> CrdtType:
+    """Return the map's own CRDT that it shows under a key; KeyError if there is none."""
+    if crdt_map._owned is not None and (name := crdt_map._found(key)) in crdt_map._entries:
+        crdt_map._own(name)
+    return held_at(crdt_map, key)

@@ -95,6 +95,8 @@ _COMPARISONS: dict[type, Callable[[Path, Any, Any], Iterator[ValueChange]]] = {
 
 def _unshared_keys(before: dict[Any, Any], after: dict[Any, Any]) -> list[Any]:
     """Return the keys under which two dictionaries do not have the same object. Only these take a step in Python."""
+    if before is after:
+        return []
     if len(before) <= len(after):  # usually no key has left, so the old keys have their places and need no lookup
         places = list(compress(count(), map(is_not, after.values(), before.values())))
         keys = _keys_at(after, places)

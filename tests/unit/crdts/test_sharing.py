@@ -34,6 +34,14 @@ def test_a_change_copies_only_the_entry_that_it_touches():
     assert (earlier["one"], board["one"]) == ({"tags": ["new"]}, {"tags": []})
 
 
+def test_reading_a_watched_copy_duplicates_no_dictionary():
+    board = board_of("one", "two")
+    value = board.copy()
+    watch(value)
+    assert value["one"] == {"tags": ["new"]}
+    assert value._entries is board._entries
+
+
 def test_values_of_an_application_are_not_shared():
     board = ORMap("a")
     board.update("row", ORMap, lambda row: row.update("cell", Pins, Pins.pin))

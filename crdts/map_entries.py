@@ -77,7 +77,8 @@ class _MapOfEntries(_Map[K, Any], Keyed):
 
     def _held(self, key: Any) -> Entries:
         """Return the entries of a key, removed ones included. They may be shared."""
-        return {**self._removed.get(key, {}), **(self._present(key) or {})}
+        present = self._present(key) if self._read_copies else self._entries.get(key)  # usually saves the call
+        return {**self._removed.get(key, {}), **(present or {})}
 
     def _all_held(self) -> Iterator[tuple[Any, str, Entry]]:
         """Yield all entries with their keys and types, removed ones included. They may be shared."""

@@ -78,11 +78,14 @@ def test_a_thread_reads_and_changes_its_copy_during_an_update_of_the_original(re
 
 
 @pytest.mark.parametrize("crdt_type", [ORMap, ORList])
-def test_a_changed_list_of_a_watched_value_is_found_after_the_value_was_copied(crdt_type):
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_a_changed_list_of_a_watched_value_is_found_after_the_value_was_copied(crdt_type, is_changed):
     original = crdt_type("a")
     (original.update if crdt_type is ORMap else original.insert)(0, LWWMap, tag)
     value = original.copy()
     watch(value)
+    if is_changed:
+        value.update(0, LWWMap, lambda card: None)
     tags = value[0]["tags"]
     value.copy()
     assert value.value[0] == {"tags": ["new"]}

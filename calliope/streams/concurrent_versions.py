@@ -108,6 +108,7 @@ class ConcurrentVersions(Collection[RecordedEvent[E]], Generic[E]):
         Events that arrive meanwhile are concurrent to it, and the reply reports them. To fail if this journal has
         received other events, pass `expected_version`. In a live query, always pass the last record's
         `sequence_number` as that: the query replays old conflicts, and resolving one again overwrites later edits.
+        If that happens, the log warns, once for each handle.
 
         Args:
             events: the stream, as a handle of the replica that resolves.
@@ -117,8 +118,7 @@ class ConcurrentVersions(Collection[RecordedEvent[E]], Generic[E]):
         Raises:
             ValueError: these events belong to another stream; nothing was written.
         """
-        events.observe(*self._records)
-        return await events.persist(chosen, **options)
+        return await events._resolve(self._records, chosen, **options)  # noqa: SLF001 - `resolve` is its public name
 
     def __contains__(self, record: object) -> bool:
         return record in self._records

@@ -1,11 +1,13 @@
 """Concurrent versions: they are found and resolved, and are equal on every replica."""
 
+from contextlib import suppress
 from itertools import permutations
 from pathlib import Path
 
 import pytest
 
 from calliope import ConcurrentVersions, ExpectedVersionError, Journal, ReplicatedEventStream
+from calliope.flow import Source
 from tests.unit.calliope.orders import ItemAdded, OrderEvent, Paid
 from tests.unit.calliope.replicas import exchange, opened_journals, send
 
@@ -132,3 +134,88 @@ async def test_events_of_another_stream_are_not_resolved_here(memory_journal: Jo
     with pytest.raises(ValueError, match="does not belong to stream 'other'"):
         await (await latest_of(memory_journal)).resolve(other, ItemAdded("x"))
     assert await other.sequence_number() == 0
+
+
+async def conflict_in(journal: Journal) -> None:
+    for replica_id, amount in (("berlin", 1), ("paris", 2)):
+        await journal.replicated_event_stream("price-17", Paid, replica_id=replica_id, follows="observed").persist(
+            Paid(amount)
+        )
+
+
+async def edit(journal: Journal, event: OrderEvent, replica_id: str = "paris") -> None:
+    stream = journal.replicated_event_stream("price-17", OrderEvent, replica_id=replica_id, follows="journal")
+    await stream.persist(event)
+
+
+async def run_resolver(journal: Journal, follows, *, reads_first: bool = False, is_guarded: bool = False) -> None:
+    """Resolve each conflict of the stored events, as a resolver does after its start."""
+    stream = journal.replicated_event_stream("price-17", OrderEvent, replica_id="berlin", follows=follows)
+    records = Source.from_iterable(await stream.records().run_collect()) if reads_first else stream.records()
+    latest: ConcurrentVersions[OrderEvent] = ConcurrentVersions()
+    async for record in records:
+        latest = latest.adding(record)
+        if latest.is_concurrent:
+            with suppress(ExpectedVersionError):
+                await latest.resolve(stream, Paid(2), expected_version=record.sequence_number if is_guarded else None)
+
+
+@pytest.mark.parametrize("follows", ["journal", "observed"])
+@pytest.mark.parametrize("reads_first", [False, True])
+@pytest.mark.parametrize(("later", "editor"), [(Paid(3), "paris"), (Paid(3), "berlin"), (ItemAdded("x"), "paris")])
+async def test_a_restarted_resolver_that_overwrites_an_edit_warns(
+    memory_journal, caplog, follows, reads_first, later, editor
+):
+    await conflict_in(memory_journal)
+    await run_resolver(memory_journal, follows, reads_first=reads_first)
+    await edit(memory_journal, later, editor)
+    await run_resolver(memory_journal, follows, reads_first=reads_first, is_guarded=True)
+    assert not caplog.messages
+
+    await run_resolver(memory_journal, follows, reads_first=reads_first)
+    [warning] = caplog.messages
+    assert f"overwrites the later event 4 of replica {editor!r}" in warning
+    assert "expected_version" in warning
+
+
+@pytest.mark.parametrize("follows", ["journal", "observed"])
+async def test_a_resolver_warns_if_a_person_has_settled_the_conflict_before_its_start(memory_journal, caplog, follows):
+    await conflict_in(memory_journal)
+    await edit(memory_journal, Paid(3))
+    await run_resolver(memory_journal, follows)
+    assert "overwrites the later event 3" in caplog.text
+
+
+async def test_a_repeated_resolution_that_changes_nothing_is_silent(memory_journal, caplog):
+    await conflict_in(memory_journal)
+    for _ in range(2):
+        await run_resolver(memory_journal, "journal")
+    assert not caplog.messages
+
+
+async def test_a_resolution_that_is_sent_again_with_its_id_is_silent(memory_journal, caplog):
+    await conflict_in(memory_journal)
+    latest = await latest_of(memory_journal)
+    await latest.resolve(price(memory_journal, "berlin"), Paid(2), event_id="once")
+    await edit(memory_journal, Paid(3))
+    await latest.resolve(price(memory_journal, "berlin"), Paid(2), event_id="once")
+    assert not caplog.messages
+
+
+async def test_an_edit_that_arrives_while_a_person_chooses_is_only_reported_in_the_reply(memory_journal, caplog):
+    await conflict_in(memory_journal)
+    rome = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows="observed")
+    latest = ConcurrentVersions(await rome.records().run_collect())
+    await edit(memory_journal, Paid(3))
+    reply = await latest.resolve(rome, Paid(2))
+    assert ([record.data for record in reply.concurrent_updates], caplog.messages) == ([Paid(3)], [])
+
+
+@pytest.mark.parametrize(("other", "is_read"), [(Paid(100), True), (ItemAdded("x"), False)])
+async def test_a_later_event_about_something_else_is_no_overwritten_edit(memory_journal, caplog, other, is_read):
+    await conflict_in(memory_journal)
+    await edit(memory_journal, other)
+    rome = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows="journal")
+    records = await rome.records(until=None if is_read else 2).run_collect()
+    await ConcurrentVersions(records[:2]).resolve(rome, Paid(2))
+    assert not caplog.messages

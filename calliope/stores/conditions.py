@@ -119,6 +119,16 @@ class ConditionalStore(Protocol):
         ...
 
 
+class PartlyRepeatedError(ValueError):
+    """Only some parts of a request were written before; nothing was written.
+
+    Attributes:
+        event_ids: the event ids of those parts.
+    """
+
+    event_ids: frozenset[str | None] = frozenset()
+
+
 def repeated(request: JointAppend, earlier: Sequence[list[StoredRecord] | None]) -> list[list[StoredRecord]]:
     """Return the reply to a request that was written before, or an empty list if it is new.
 
@@ -127,15 +137,18 @@ def repeated(request: JointAppend, earlier: Sequence[list[StoredRecord] | None])
         earlier: for each part, the stored records with its event id, or None.
 
     Raises:
-        ValueError: only some of the parts were written before.
+        PartlyRepeatedError: only some of the parts were written before.
     """
     found = [records for records in earlier if records is not None]
     if 0 < len(found) < len(earlier):
-        part = next(part for part, records in zip(request.parts, earlier, strict=True) if records is not None)
-        raise ValueError(
+        known = [part for part, records in zip(request.parts, earlier, strict=True) if records is not None]
+        part = known[0]
+        error = PartlyRepeatedError(
             f"another request has used the event id {part.event_id!r} in stream {part.stream_id!r}; a repeated request"
             " must repeat the event ids of all its changes, and a new one none; nothing was written"
         )
+        error.event_ids = frozenset([each.event_id for each in known])
+        raise error
     return found
 
 

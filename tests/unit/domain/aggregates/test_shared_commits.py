@@ -148,6 +148,28 @@ async def test_commands_that_were_all_executed_before_are_duplicates(journal, ca
     assert (await repository.load("a")).state.balance == 3
 
 
+@pytest.mark.parametrize("repeated", [[9], [1], [2, 5, 8], [1, 2, 3, 4, 5, 6, 7]])
+async def test_repeated_commands_void_one_commit_and_the_others_share_the_next(journal, monkeypatch, repeated):
+    repository, ids = accounts(journal), [f"id-{number}" for number in range(12)]
+    for number in repeated:
+        await repository.execute("a", Deposit(1), command_id=ids[number])
+    callers = Callers(journal, monkeypatch)
+    outcomes = await callers.run(*calls_of(repository, *[Deposit(1)] * 12, ids=ids))
+    assert [number for number, each in enumerate(outcomes) if each.duplicate] == repeated
+    assert [each.state.balance for each in outcomes if not each.duplicate] == list(range(len(repeated) + 1, 13))
+    alone = 0 if 1 in repeated else 1  # the leader of the voided commit
+    assert callers.sizes == [11, 11 - len(repeated) - alone]
+
+
+async def test_commands_that_were_all_executed_before_try_one_shared_commit(journal, monkeypatch):
+    calls = calls_of(accounts(journal), *[Deposit(1)] * 8, ids=list("abcdefgh"))
+    for call in calls:
+        await call()
+    callers = Callers(journal, monkeypatch)
+    assert all(each.duplicate for each in await callers.run(*calls))
+    assert callers.sizes == [7]
+
+
 async def test_an_event_that_cannot_be_stored_fails_only_its_command(journal, callers):
     outcomes = await callers.run(*calls_of(accounts(journal), *map(Deposit, (1, 2, 3, object(), 4))))
     assert isinstance(outcomes.pop(3), EventEncodingError)

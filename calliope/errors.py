@@ -127,7 +127,13 @@ class StreamKindError(CalliopeError):
         self.stream_id = stream_id
         self.expected = expected
         self.actual = actual
-        super().__init__(f"stream {stream_id!r} is {actual}, not {expected}, from its first event on")
+        message = f"stream {stream_id!r} is {actual}, not {expected}, from its first event on"
+        if (actual, expected) == ("plain", "replicated"):
+            message += (
+                "; to replicate its events, copy them to a replicated stream with a new id, as the manual shows under"
+                ' "Migrate plain streams"'
+            )
+        super().__init__(message)
 
 
 class AggregateClosedError(CalliopeError):
@@ -148,8 +154,9 @@ class AggregateClosedError(CalliopeError):
 class ReplicaIdInUseError(CalliopeError):
     """Another handle wrote to a replicated stream under this handle's replica id; nothing was written.
 
-    Each replica id numbers its own events of a stream, so only one handle at a time may write under it. A new handle
-    continues the numbers of the previous one.
+    Each replica id numbers its own events of a stream, so only one journal may use it. Within that journal, each event
+    comes after all earlier ones of the id. So a handle that has written must read the events of other handles before
+    it writes again, unless it has `follows="journal"`.
 
     Attributes:
         stream_id: the stream.
@@ -161,7 +168,8 @@ class ReplicaIdInUseError(CalliopeError):
         self.replica_id = replica_id
         super().__init__(
             f"another handle has written to stream {stream_id!r} as replica {replica_id!r} since this one did;"
-            " nothing was written: give each live handle a replica id of its own"
+            ' nothing was written: read the stream with this handle first, or open it with follows="journal"; if the'
+            " other handle is in another journal, give each journal a replica id of its own"
         )
 
 

@@ -183,7 +183,8 @@ class ReplicaStore(EventStore, Protocol):
         replica id still counts as observed. The search for concurrent records and the write are one atomic step.
 
         Raises:
-            ReplicaIdInUseError: another writer has used the replica id since this writer's last write; nothing was
+            ReplicaIdInUseError: another writer has used the replica id since this writer's last write, either in
+                another journal, or with an event that this writer neither has observed nor follows; nothing was
                 written.
             ExpectedVersionError, StreamKindError, StorageFullError, StorageError, JournalClosedError: as in
                 `EventStore.append`.

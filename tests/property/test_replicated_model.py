@@ -1,9 +1,11 @@
 """Compare three journals that exchange their logs in any order with a model, a list of the entries that each has seen.
 
-Two journals are in memory. The third is in a file, and is killed and opened again.
+Two journals are in memory. The third is in a file, and is killed and opened again. Each replica has several handles
+on each stream, as a web server with a resolver has.
 """
 
 import shutil
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -21,6 +23,10 @@ from tests.unit.calliope.replicas import store_of
 REPLICAS = ("berlin", "paris", "rome")
 IN_A_FILE = "berlin"
 STREAMS = ("s", "t")
+FOLLOWS = ("observed", "observed", "journal")
+"""What each of a replica's handles on a stream follows."""
+
+SLOTS = range(len(FOLLOWS))
 
 
 @dataclass(frozen=True)
@@ -33,14 +39,19 @@ class Noted:
 
 @dataclass
 class Model:
-    """The expected entries of one replica, in its order. Each has events and everything that their writer had observed.
-
-    `seen` is what its handle on each stream has observed: a set of events, not a vector.
-    """
+    """The expected entries of one replica, in its order. Each is a stream with the events of one request."""
 
     events: dict[str, list[Noted]] = field(default_factory=lambda: {stream: [] for stream in STREAMS})
     log: list[tuple[str, list[Noted]]] = field(default_factory=list)
-    seen: dict[str, set[Noted]] = field(default_factory=lambda: {stream: set() for stream in STREAMS})
+
+
+@dataclass
+class Handle:
+    """A real handle, and what it is expected to have observed: a set of events, not a vector."""
+
+    stream: ReplicatedEventStream[Noted]
+    seen: set[Noted] = field(default_factory=set)
+    has_written: bool = False
 
 
 class ReplicatedJournals(Machine):
@@ -51,7 +62,7 @@ class ReplicatedJournals(Machine):
         self.openings = 0
         self.stores: dict[str, ReplicaStore] = {}
         self.journals: dict[str, Journal] = {}
-        self.handles: dict[tuple[str, str], ReplicatedEventStream[Noted]] = {}
+        self.handles: dict[tuple[str, str, int], Handle] = {}
         self.models = {replica_id: Model() for replica_id in REPLICAS}
         self.pasts: dict[Noted, frozenset[Noted]] = {}
         self.count = 0
@@ -72,44 +83,70 @@ class ReplicatedJournals(Machine):
         await journal.__aenter__()
         self.stores[replica_id] = store_of(journal)
         for stream in STREAMS:
-            self.handles[replica_id, stream] = self.handle(replica_id, stream)
+            self.replace_handles(replica_id, stream)
 
-    def handle(self, replica_id: str, stream: str) -> ReplicatedEventStream[Noted]:
-        return self.journals[replica_id].replicated_event_stream(stream, Noted, replica_id=replica_id)
+    def journal_of(self, replica_id: str, stream: str, slot: int) -> Journal:
+        return self.journals[replica_id]
+
+    def replace_handles(self, replica_id: str, stream: str, slots: Iterable[int] = SLOTS) -> None:
+        for slot in slots:
+            journal = self.journal_of(replica_id, stream, slot)
+            opened = journal.replicated_event_stream(stream, Noted, replica_id=replica_id, follows=FOLLOWS[slot])
+            self.handles[replica_id, stream, slot] = Handle(opened)
 
     async def close(self) -> None:
         for journal in self.journals.values():
             await journal.__aexit__(None, None, None)
         self.folder.cleanup()
 
-    @rule(replica_id=REPLICAS, stream=STREAMS, count=range(1, 4))
-    async def persist(self, replica_id: str, stream: str, count: int) -> None:
-        await self.write(replica_id, stream, count)
+    @rule(replica_id=REPLICAS, stream=STREAMS, count=range(1, 4), slot=SLOTS, weight=2)
+    async def persist(self, replica_id: str, stream: str, count: int, slot: int) -> None:
+        await self.write(replica_id, stream, count, slot)
 
-    async def write(self, replica_id: str, stream: str, count: int) -> None:
-        model = self.models[replica_id]
+    async def write(self, replica_id: str, stream: str, count: int, slot: int = 0) -> None:
+        model, handle = self.models[replica_id], self.handles[replica_id, stream, slot]
         new = [Noted(replica_id, self.count + index) for index in range(count)]
+        own = [event for event in model.events[stream] if event.writer == replica_id]
+        follows_journal = FOLLOWS[slot] == "journal"
+        if handle.has_written and own[-1] not in handle.seen and not follows_journal:
+            with pytest.raises(ReplicaIdInUseError):  # `check` finds that nothing has changed
+                await handle.stream.persist(new)
+            return
         self.count += count
-        reply = await self.handles[replica_id, stream].persist(new)
-        own = {event for event in model.events[stream] if event.writer == replica_id}
-        model.seen[stream] |= own
-        unseen = [event for event in model.events[stream] if event not in model.seen[stream]]
+        reply = await handle.stream.persist(new, event_id=f"request-{self.count}")
+        handle.has_written = True
+        handle.seen |= self.pasts[own[-1]] if own else set()  # a replica is one writer, whichever handle it used
+        unseen = [event for event in model.events[stream] if event not in handle.seen]
         assert [record.data for record in reply.concurrent_updates] == unseen
         assert reply.concurrent_update_detected == bool(unseen)
-        past = frozenset(model.seen[stream])
+        past = frozenset(model.events[stream] if follows_journal else handle.seen)
         for event, record in zip(new, reply.records, strict=True):
             self.pasts[event] = past = past | {event}
             assert record.version == _version(past)
-        model.seen[stream] |= {*unseen, *new}
+        handle.seen |= {*unseen, *new}
         model.events[stream] += new
         model.log.append((stream, new))
 
-    @rule(replica_id=REPLICAS, stream=STREAMS, count=range(6))
-    async def query(self, replica_id: str, stream: str, count: int) -> None:
+    @rule(only_if=lambda self: self.count, replica_id=REPLICAS, stream=STREAMS, index=range(8))
+    async def repeat_a_request(self, replica_id: str, stream: str, index: int) -> None:
+        """The reply has the earlier events of this journal that the first writer, at any replica, had not observed."""
         model = self.models[replica_id]
-        found = await self.handles[replica_id, stream].query().take(count).run_collect()
-        assert found == model.events[stream][:count]
-        model.seen[stream].update(found)
+        requests = [events for each, events in model.log if each == stream]
+        if requests:
+            events = requests[index % len(requests)]
+            client = self.journals[replica_id].replicated_event_stream(stream, Noted, replica_id=replica_id)
+            reply = await client.persist(events, event_id=f"request-{events[-1].number + 1}")
+            before = model.events[stream][: model.events[stream].index(events[0])]
+            unseen = [event for event in before if event not in self.pasts[events[0]]]
+            assert [record.data for record in reply.records] == events
+            assert [record.data for record in reply.concurrent_updates] == unseen
+
+    @rule(replica_id=REPLICAS, stream=STREAMS, count=[*range(6), 1_000], slot=SLOTS)
+    async def query(self, replica_id: str, stream: str, count: int, slot: int) -> None:
+        handle = self.handles[replica_id, stream, slot]
+        found = await handle.stream.query().take(count).run_collect()
+        assert found == self.models[replica_id].events[stream][:count]
+        handle.seen.update(found)
 
     @rule(origin=REPLICAS, receiver=REPLICAS, entry_count=range(1, 5))
     async def send(self, origin: str, receiver: str, entry_count: int) -> None:
@@ -128,26 +165,20 @@ class ReplicatedJournals(Machine):
         page = await self.stores[origin].read_log(have=self.stores[receiver].vector, after=0, bytes_max=1_000_000)
         await self.stores[receiver].receive(page.entries[:entry_count])
 
-    @rule(only_if=lambda self: self.count, replica_id=REPLICAS, stream=STREAMS)
-    async def open_another_handle(self, replica_id: str, stream: str) -> None:
-        self.replace_handle(replica_id, stream)
+    @rule(only_if=lambda self: self.count, replica_id=REPLICAS, stream=STREAMS, slot=SLOTS)
+    async def open_another_handle(self, replica_id: str, stream: str, slot: int) -> None:
+        self.replace_handles(replica_id, stream, [slot])
 
-    def replace_handle(self, replica_id: str, stream: str) -> None:
-        """With its first write, a new handle observes everything that the last write of the old one had observed."""
-        model = self.models[replica_id]
-        self.handles[replica_id, stream] = self.handle(replica_id, stream)
-        own = [event for event in model.events[stream] if event.writer == replica_id]
-        model.seen[stream] = set(self.pasts[own[-1]]) if own else set()
-
-    @rule(replica_id=REPLICAS, stream=STREAMS)
-    async def write_with_two_live_handles(self, replica_id: str, stream: str) -> None:
-        """The handle that wrote last can continue. The other one is rejected, and nothing changes."""
-        await self.write(replica_id, stream, 1)
-        first = self.handles[replica_id, stream]
-        self.replace_handle(replica_id, stream)
-        await self.write(replica_id, stream, 1)
-        with pytest.raises(ReplicaIdInUseError):
-            await first.persist(Noted(replica_id, -1))
+    @rule(replica_id=REPLICAS, stream=STREAMS, slot=SLOTS, reads=[False, True])
+    async def write_around_a_request(self, replica_id: str, stream: str, slot: int, reads: bool) -> None:
+        """A handle writes before and after a new one. Random steps alone would seldom do that."""
+        other = (slot + 1) % len(SLOTS)
+        await self.write(replica_id, stream, 1, slot)
+        self.replace_handles(replica_id, stream, [other])
+        await self.write(replica_id, stream, 1, other)
+        if reads:
+            await self.query(replica_id, stream, 1_000, slot)
+        await self.write(replica_id, stream, 1, slot)
 
     @rule(killed=[False, True])
     async def reopen(self, killed: bool) -> None:
@@ -162,7 +193,6 @@ class ReplicatedJournals(Machine):
         await self.enter(IN_A_FILE, Journal.open(self.path, durability="relaxed"))
         assert (self.stores[IN_A_FILE].vector, self.stores[IN_A_FILE].log_id) == (vector, log_id)
         for stream in STREAMS:
-            self.replace_handle(IN_A_FILE, stream)
             await self.write(IN_A_FILE, stream, 1)  # what was observed and written before is known at once
 
     async def check(self) -> None:

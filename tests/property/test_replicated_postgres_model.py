@@ -1,7 +1,7 @@
 """The model of `test_replicated_model`, with one of the three journals on PostgreSQL, opened twice.
 
-One of the two writes and reads the first stream, the other one the second stream, and either stores the entries of
-other replicas. So the memory of each is always out of date.
+The handles of each stream are divided between the two, and either stores the entries of other replicas.
+So the memory of each is always out of date.
 """
 
 from collections.abc import Iterator
@@ -9,12 +9,12 @@ from itertools import count
 
 import pytest
 
-from calliope import Journal, ReplicatedEventStream
+from calliope import Journal
 from calliope.stores.replica_store import ReplicaStore
 from tests import postgres
 from tests.property.choices import Choices
 from tests.property.machines import rule, run_machine
-from tests.property.test_replicated_model import REPLICAS, STREAMS, Noted, ReplicatedJournals, _new_memory_store
+from tests.property.test_replicated_model import REPLICAS, STREAMS, ReplicatedJournals, _new_memory_store
 from tests.unit.calliope.replicas import store_of
 
 ON_SERVER = "berlin"
@@ -42,17 +42,17 @@ class PostgresReplicatedJournals(ReplicatedJournals):
             await journal.__aenter__()
         self.journals[ON_SERVER], self.journals["beside"] = self.both
         for stream in STREAMS:
-            self.handles[ON_SERVER, stream] = self.handle(ON_SERVER, stream)
+            self.replace_handles(ON_SERVER, stream)
         self.models["beside"] = self.models[ON_SERVER]
         self.stores[ON_SERVER] = self.freshest()
 
     def freshest(self) -> ReplicaStore:
         return max(map(store_of, self.both), key=lambda store: store.log_tail.position)
 
-    def handle(self, replica_id: str, stream: str) -> ReplicatedEventStream[Noted]:
+    def journal_of(self, replica_id: str, stream: str, slot: int) -> Journal:
         if replica_id != ON_SERVER:
-            return super().handle(replica_id, stream)
-        return self.both[STREAMS.index(stream)].replicated_event_stream(stream, Noted, replica_id=replica_id)
+            return super().journal_of(replica_id, stream, slot)
+        return self.both[(STREAMS.index(stream) + slot) % 2]
 
     async def send_entries(self, origin: str, receiver: str, entry_count: int) -> None:
         self.stores[ON_SERVER] = fresh = self.freshest()
@@ -72,7 +72,6 @@ class PostgresReplicatedJournals(ReplicatedJournals):
         for journal in self.both:
             assert store_of(journal).vector == vector
         for stream in STREAMS:
-            self.replace_handle(ON_SERVER, stream)
             await self.write(ON_SERVER, stream, 1)  # what was observed and written before is known at once
         if killed:
             await self.leave(before)

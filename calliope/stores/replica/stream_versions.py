@@ -33,6 +33,12 @@ class WriterVersion:
     token: bytes
     observed: dict[str, int]
 
+    def merge_into(self, counters: dict[str, int], writer: str) -> None:
+        """Raise counters to the version of this event, whose writer has the given name."""
+        for name, counter in (*self.observed.items(), (writer, self.counter)):
+            if counter > counters.get(name, 0):
+                counters[name] = counter
+
 
 @dataclass(slots=True)
 class StreamVersions:
@@ -44,11 +50,16 @@ class StreamVersions:
         """Return the change for a request, numbered for its writer. The versions do not change yet.
 
         Raises:
-            ReplicaIdInUseError: another writer has used the same replica id since this writer's last event.
+            ReplicaIdInUseError: another writer has used the same replica id since this writer's last event, either in
+                another journal, or with an event that this writer neither has observed nor wants to follow.
         """
         last = self.writers.get(writer)
         if last is not None and writer in writing.written_as and last.token != writing.token:
-            raise ReplicaIdInUseError(request.stream_id, writing.replica_id)
+            # Handles of one journal share one numbering. Two journals would give one number to different events.
+            is_of_other_journal = last.token == NOBODY
+            follows_last = writing.follows_journal or writing.observed.get(writer, 0) >= last.counter
+            if is_of_other_journal or not follows_last:
+                raise ReplicaIdInUseError(request.stream_id, writing.replica_id)
         earlier = last.observed if last and writer in writing.written_as else self._earlier(writing.replica_id)
         observed = merged(writing.observed, earlier)
         observed.pop(writer, None)
@@ -73,11 +84,8 @@ class StreamVersions:
         """Return the change with a version that descends those of all events in the stream."""
         observed = dict(change.observed)
         for writer in self.missing(change.observed, change.writer):
-            last = self.writers[writer]
             # Its writer may have observed events that this journal lacks. They count for its place in the order.
-            for other, counter in (*last.observed.items(), (writer, last.counter)):
-                if counter > observed.get(other, 0):
-                    observed[other] = counter
+            self.writers[writer].merge_into(observed, writer)
         observed.pop(change.writer, None)
         return msgspec.structs.replace(change, observed=observed)
 
@@ -88,9 +96,12 @@ class StreamVersions:
     def _earlier(self, replica_id: str) -> dict[str, int]:
         """Return what a replica had written and observed under all its writer names, one for each log."""
         observed: dict[str, int] = {}
-        for writer, version in self.writers.items():
-            if writer.partition("~")[0] == replica_id:
-                observed = merged(merged(observed, version.observed), {writer: version.counter})
+        own = [(writer, last) for writer, last in self.writers.items() if writer.partition("~")[0] == replica_id]
+        # A later log has observed the earlier ones, and so all that they had observed. With the latest log first, the
+        # others need no merge, which would take the square of their number.
+        for writer, last in sorted(own, key=lambda pair: len(pair[1].observed), reverse=True):
+            if last.counter > observed.get(writer, 0):
+                last.merge_into(observed, writer)
         return observed
 
     def note(self, change: Versioned, token: bytes = NOBODY) -> bool:
@@ -203,7 +214,10 @@ def appended_before(records: list[StoredRecord], writing: Writing, newest_first:
         newest_first: the records of the stream before these. Only as many as needed are read.
     """
     writer, version = records[-1].writer, records[-1].version
-    concurrent = _unobserved(newest_first, version, writer, CONCURRENT_RECORDS_MAX)
+    # The version counts the events that the writer knew, and the sequence number those that the stream had. The
+    # difference is negative only if the writer had observed events that this journal lacked; then it tells nothing.
+    count = records[-1].sequence_number - sum(version.values())
+    concurrent = _unobserved(newest_first, version, writer, count if count >= 0 else CONCURRENT_RECORDS_MAX)
     observed = merged(writing.observed, version)
     return Appended(records, concurrent, detected=bool(concurrent), observed=observed, written=False)
 
@@ -216,6 +230,8 @@ def _unobserved(
     Stop at a damaged record without an error: the write does not depend on it, and readers will report it.
     """
     found: list[StoredRecord] = []
+    if not count:
+        return found
     with suppress(CorruptRecordError):
         for scanned, record in enumerate(newest_first, 1):
             name = record.writer

@@ -92,7 +92,7 @@ async def check_replicas_of_two_urls_and_a_file(url: str, tmp_path: Path) -> Non
 
 
 async def check_two_writers_with_one_replica_id(url: str) -> None:
-    """Check that a writer gets an error after another one has used its replica id."""
+    """Check that a writer gets an error after another one has used its replica id, unless it reads or follows."""
     async with Journal.open(url) as one, Journal.open(url) as two:
         streams = [each.replicated_event_stream("s", Written, replica_id="berlin") for each in (one, two)]
         await streams[0].persist(Written("first"))
@@ -100,6 +100,12 @@ async def check_two_writers_with_one_replica_id(url: str) -> None:
         with pytest.raises(ReplicaIdInUseError):
             await streams[0].persist(Written("third"))
         assert await names(one) == ["first", "second"]
+        await streams[0].query().run_drain()
+        await streams[0].persist(Written("third"))
+        follower = two.replicated_event_stream("s", Written, replica_id="berlin", follows="journal")
+        await follower.persist(Written("fourth"))
+        await one.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("fifth"))
+        assert (await follower.persist(Written("sixth"))).version == {"berlin": 6}
 
 
 async def check_one_node_at_a_time(url: str) -> None:

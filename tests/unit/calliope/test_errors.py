@@ -60,7 +60,9 @@ def test_every_error_derives_from_the_root_and_is_listed_in_the_module_docstring
                 "the journal is damaged: number 7 is missing",
                 (
                     "another handle has written to stream 'order-17' as replica 'berlin' since this one did;"
-                    " nothing was written: give each live handle a replica id of its own"
+                    " nothing was written: read the stream with this handle first, or open it with"
+                    ' follows="journal"; if the other handle is in another journal, give each journal a replica id of'
+                    " its own"
                 ),
                 "entry 7 of log 'berlin~1' does not follow what is held: the next is 3; nothing was written",
                 "entry 7 of log 'berlin~1' is held already, with other content; nothing was written",

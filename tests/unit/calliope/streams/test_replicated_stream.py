@@ -12,6 +12,7 @@ from calliope import (
     ReplicaIdInUseError,
     StreamKindError,
 )
+from calliope.stores.replica import stream_versions
 from crdts import VersionVector
 from tests.unit.calliope.orders import ItemAdded, OrderEvent, Paid, added
 from tests.unit.calliope.replicas import exchange, send, store_of
@@ -96,14 +97,71 @@ async def test_two_live_handles_with_one_replica_id_are_an_error(journal: Journa
     assert (await stream(journal, "berlin", "another").persist(ItemAdded("1"))).version == {"berlin": 1}
 
 
-async def test_a_replica_id_that_is_used_elsewhere_too_is_an_error(two: list[Journal]):
+async def test_a_handle_goes_on_after_it_has_read_the_event_of_another_one(journal: Journal):
+    resolver = stream(journal, "berlin")
+    await resolver.persist(ItemAdded("1"))
+    await stream(journal, "berlin").persist(added("2", "3"))
+    await resolver.query(until=2).run_drain()
+    with pytest.raises(ReplicaIdInUseError):
+        await resolver.persist(ItemAdded("4"))
+    await resolver.query().run_drain()
+    reply = await resolver.persist(ItemAdded("4"))
+    assert (reply.version, reply.concurrent_update_detected) == ({"berlin": 4}, False)
+
+
+async def test_simultaneous_requests_that_follow_the_journal_can_persist_twice(journal: Journal):
+    async def request() -> None:
+        events = journal.replicated_event_stream("order-17", OrderEvent, replica_id="berlin", follows="journal")
+        for sku in "12":
+            await events.persist(ItemAdded(sku))
+
+    async with anyio.create_task_group() as group:
+        for _ in range(10):
+            group.start_soon(request)
+    records = await stream(journal, "reader").records().run_collect()
+    assert [record.version for record in records] == [{"berlin": number} for number in range(1, 21)]
+
+
+@pytest.mark.parametrize("concurrent", [[], ["lisbon"]])
+async def test_a_repeated_request_reads_only_back_to_its_concurrent_events(journal: Journal, monkeypatch, concurrent):
+    events = stream(journal, "berlin")
+    await events.persist(added(*"x" * 200))
+    for replica_id in concurrent:
+        await stream(journal, replica_id).persist(ItemAdded(replica_id))
+    await events.persist(ItemAdded("once"), event_id="request")
+    searched, search = [], stream_versions._unobserved
+
+    def counted(records, *arguments):
+        return search((searched.append(record) or record for record in records), *arguments)
+
+    monkeypatch.setattr(stream_versions, "_unobserved", counted)
+    reply = await events.persist(ItemAdded("once"), event_id="request")
+    assert (skus(reply.concurrent_updates), len(searched)) == (concurrent, len(concurrent))
+
+
+async def test_a_new_handle_merges_only_the_last_of_many_ended_logs(memory_journal: Journal, monkeypatch):
+    for number in range(1, 21):
+        await store_of(memory_journal).use_log(f"berlin~{number}")
+        await stream(memory_journal, "berlin").persist(ItemAdded("1"))
+    merges, merge = [], stream_versions.WriterVersion.merge_into
+    monkeypatch.setattr(stream_versions.WriterVersion, "merge_into", lambda *given: merges.append(merge(*given)))
+    reply = await stream(memory_journal, "berlin").persist(ItemAdded("2"))
+    assert (len(reply.version), sum(reply.version.values()), len(merges)) == (20, 21, 1)
+
+
+@pytest.mark.parametrize("follows", ["observed", "journal"])
+@pytest.mark.parametrize("reads", [False, True])
+async def test_a_replica_id_that_is_used_elsewhere_too_is_an_error(two: list[Journal], follows, reads):
     a, b = two
-    here, there = stream(a, "berlin"), stream(b, "berlin")
+    here = a.replicated_event_stream("order-17", OrderEvent, replica_id="berlin", follows=follows)
+    there = stream(b, "berlin")
     await here.persist(ItemAdded("1"))
     await send(a, b)
     await there.persist(ItemAdded("2"))
     await send(b, a)
-    with pytest.raises(ReplicaIdInUseError):
+    if reads:
+        await here.query().run_drain()
+    with pytest.raises(ReplicaIdInUseError, match="give each journal a replica id of its own"):
         await here.persist(ItemAdded("3"))
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from calliope import Journal, RecordedEvent
+from calliope import AggregateClosedError, Journal, RecordedEvent, StreamKindError
 from calliope.domain import (
     Change,
     ConflictError,
@@ -238,3 +238,29 @@ async def test_a_process_that_runs_on_every_replica_does_everything_once(journal
     await exchange(*journals)
     assert await states_of(*both) == [Account("Ada", 5)] * 2
     assert await versions_of(*both) == [3, 3]
+
+
+@pytest.mark.parametrize("was_loaded", [False, True])
+async def test_a_plain_aggregate_does_not_look_like_an_empty_replicated_one(journal: Journal, was_loaded: bool):
+    replicated = Repository(journal, ACCOUNT, AccountEvent, replica_id="berlin", state_type=Account)
+    if was_loaded:
+        assert (await replicated.load("a")).version == 0
+    position = (await Repository(journal, ACCOUNT, AccountEvent).execute("a", Deposit(100))).position
+    for call in (
+        lambda: replicated.load("a"),
+        lambda: replicated.load("a", position=position),
+        lambda: replicated.execute("a", Withdraw(1)),  # an empty account would reject it
+        lambda: replicated.execute("a", Deposit(1)),
+    ):
+        with pytest.raises(StreamKindError, match=r"'a' is plain, not replicated.*Migrate plain streams"):
+            await call()
+
+
+async def test_nor_does_a_plain_aggregate_that_was_closed(journal: Journal):
+    await Repository(journal, ACCOUNT, AccountEvent).execute("a", Deposit(100))
+    await journal.delete_stream("a", close=True)
+    replicated = Repository(journal, ACCOUNT, AccountEvent, replica_id="berlin")
+    with pytest.raises(AggregateClosedError):
+        await replicated.load("a")
+    await journal.reopen_stream("a")
+    assert (await replicated.execute("a", Deposit(1))).version == 1

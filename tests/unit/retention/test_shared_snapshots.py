@@ -8,6 +8,7 @@ import pytest
 
 from calliope import UntypedEvent
 from calliope.domain import Decider, Repository, UnsavedSnapshotWarning, all_stand, first_stands
+from calliope.domain.aggregates import resuming
 from calliope.domain.aggregates.resuming import SharedSnapshots
 from calliope.errors import EventsRemovedError, StorageError
 from calliope.limits import PAYLOAD_BYTES_MAX, STREAM_ID_BYTES_MAX
@@ -277,6 +278,23 @@ async def test_a_state_that_is_too_large_is_tried_less_and_less_often(anna):
         for _ in range(20):
             await chats.execute("chat", "x")
     assert (len(warned), await covered(anna)) == (2, [])
+
+
+async def test_after_a_long_partition_the_next_snapshot_ends_behind_it(anna, ben, monkeypatch):
+    monkeypatch.setattr(resuming, "RECENT_BYTES", 200)
+    await anna.say("a" * 10, snapshot_every=0)
+    await ben.say("b" * 10, snapshot_every=0)
+    await anna.take_from(ben)
+    chats = chats_of(anna.journal, "anna", snapshot_every=3)
+    for _ in range(4):
+        assert await covered(anna) == []
+        await chats.execute("chat", "!")
+    [snapshot] = await snapshots_in(anna.journal)
+    assert (sum(snapshot.covered.values()), list(snapshot.recent)) == (21, [])
+    await ben.take_from(anna)
+    applied = []
+    assert sorted(await ben.loaded(decider=counting(applied))) == sorted("ab" * 10 + "!!!!")
+    assert applied == list("!!!")
 
 
 async def test_streams_with_the_longest_ids_have_snapshots_of_their_own(anna):

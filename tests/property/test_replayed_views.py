@@ -28,6 +28,7 @@ from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
 from replication import Node
 from tests.postgres import new_schema
+from tests.unit.calliope.replicas import send
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -66,6 +67,7 @@ class Listing:
 
     Attributes:
         calls_left: a handler ends the worker when this is used up.
+        call_count: the number of events that were handled.
         replay_count: the number of replays that have begun.
     """
 
@@ -74,7 +76,7 @@ class Listing:
         self._is_sql = isinstance(target, SqlView)
         self._worker = anyio.CancelScope()
         self.calls_left = -1
-        self.replay_count = 0
+        self.call_count = self.replay_count = 0
 
     async def catch_up(self, journal: Journal, *, replays: bool = True) -> None:
         """Start a new worker, which knows only what the view has stored."""
@@ -100,6 +102,7 @@ class Listing:
         return found
 
     async def _noted(self, record: RecordedEvent[Noted], view: Any) -> None:
+        self.call_count += 1
         self.calls_left -= 1
         if self.calls_left == 0:
             self._worker.cancel()
@@ -219,3 +222,53 @@ async def test_on_postgres(node: Node, tmp_path: Path, postgres_url: str, seed: 
 @pytest.mark.parametrize("seed", range(14, 16))
 async def test_with_partitions(node: Node, tmp_path: Path, seed: int) -> None:
     await compare(node, tmp_path, AtLeastOnce({}, JournalOffsets(node.journal)), seed, partitions=3)
+
+
+async def compare_after_partitions(sites: list[Journal], target: Any, seed: int, **settings: Any) -> None:
+    """Heal partitions that are longer than a batch, with kills. Compare the view, and bound the handler's calls."""
+    random, numbers, here = Random(seed), count(), sites[0]
+    selection = SELECTIONS[seed % 3]
+    kinds = {"is_judged": seed % 2 == 1 and "tags" not in selection, "forgets": False}
+    listing = Listing(target, selection | settings | {"batch": random.choice([1, 3])}, **kinds)
+
+    async def write(site: Journal, stream_id: str) -> None:
+        stream = site.replicated_event_stream(
+            stream_id, Noted | Seen, replica_id=f"site-{sites.index(site)}", follows="journal"
+        )
+        note = Noted("ada", next(numbers), "hello") if random.random() < 0.9 else Seen()
+        await stream.persist(note, tags="urgent" if random.random() < 0.8 else ())
+
+    for _ in range(2):
+        for stream_id in random.choices(STREAMS[1:], k=60):
+            await write(here, stream_id)
+        for stream_id in random.choices(STREAMS, k=120):  # they arrive bit by bit, while this site goes on writing
+            await write(site := random.choice(sites[1:]), stream_id)
+            await send(site, here)
+            if random.random() < 0.1:
+                await write(here, random.choice(STREAMS))
+        stored = len(await here.records(types=Noted, **selection).run_collect())
+        listing.call_count, kills = 0, random.randint(0, 3)
+        for _ in range(kills):
+            listing.calls_left = random.randint(1, stored)
+            await listing.catch_up(here)
+        listing.calls_left = -1
+        await listing.catch_up(here)
+        assert listing.call_count <= (3 + kills) * stored
+        rebuilt = Listing(InMemory(dict), selection, **kinds)
+        await rebuilt.catch_up(here, replays=False)
+        assert await listing.notes() == await rebuilt.notes()
+        for site in sites[1:]:
+            await send(here, site)
+
+
+@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("kind", ["memory", "sqlite", "at-least-once", "partitions"])
+@pytest.mark.release_check(sample=4)
+async def test_after_long_partitions(tmp_path: Path, kind: str, seed: int) -> None:
+    async with AsyncExitStack() as stack:
+        keys = tmp_path / "keys.db"
+        sites = [await stack.enter_async_context(Journal.open("memory://", keys=keys)) for _ in range(3)]
+        target: Any = InMemory(dict) if kind == "memory" else AtLeastOnce({}, JournalOffsets(sites[0]))
+        if kind == "sqlite":
+            target = await stack.enter_async_context(SqlView(tmp_path / "view.db", TABLE))
+        await compare_after_partitions(sites, target, seed, **{"partitions": 3} if kind == "partitions" else {})

@@ -12,12 +12,14 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from calliope.domain.projections.batches import Batches
+from calliope.domain.projections.reading_ahead import batches_of, read_ahead
 from calliope.domain.projections.selection import ProjectionSelection, Record
 from calliope.domain.reacting.parked import Parked, parked_unread
 from calliope.domain.reacting.partitions import Partition
 from calliope.domain.reacting.stop import Stop
 from calliope.flow import Inlet, Source
 from calliope.flow.running.closing import opened
+from calliope.limits import POSITION_MAX
 from calliope.personal.forgetting import Erasure, Erasures
 from calliope.runtime.waking import first_of
 from calliope.streams.reading import PAGE_RECORDS_MIN
@@ -32,7 +34,7 @@ class Feed(Generic[View]):
         selection: the records to read.
         batches: applies the records to the target.
         skipped: the positions of events to skip, including unreadable ones.
-        batch: the maximum number of records that are passed on together.
+        batch: the maximum number of records that are passed on together, unless they share replays.
         stop: ends the feed early.
         erasures: the erasures of the journal, if the projection has a handler for them.
         partition: the records of other streams are passed without a handler.
@@ -67,13 +69,13 @@ class Feed(Generic[View]):
         while self._due and self._due[0].position <= until:
             erasure = self._due[0]
             # Each call reads anew, so no record that was decrypted before an erasure is handled after it.
-            parked = await self._drain(partial(self._selection.stored, until=erasure.position))
+            parked = await self._drain(partial(self._selection.stored, until=erasure.position), erasure.position)
             if parked is None and not self._stop.requested:
                 parked = await self._erase(erasure)
             if parked is not None or self._stop.requested:
                 return parked
             self._due.popleft()
-        parked = await self._drain(partial(self._selection.stored, until=until))
+        parked = await self._drain(partial(self._selection.stored, until=until), until)
         if parked is None and not self._stop.requested:
             await self._batches.move_to(until)
         return parked
@@ -81,7 +83,7 @@ class Feed(Generic[View]):
     async def follow(self) -> Parked | None:
         """Handle everything stored, then new records as they are committed."""
         if self._erasures is None:
-            return await self._drain(self._selection.live)
+            return await self._drain(self._selection.live, POSITION_MAX)
         parked = None
         while parked is None and not self._stop.requested:
             if not self._due:
@@ -113,11 +115,11 @@ class Feed(Generic[View]):
             self._due.append(erasure)
             self._listed = erasure.number
 
-    async def _drain(self, records_after: Callable[[int], Source[Record]]) -> Parked | None:
+    async def _drain(self, records_after: Callable[[int], Source[Record]], until: int) -> Parked | None:
         while not self._stop.requested:
             try:
                 async with opened(records_after(self._batches.offset).open()) as inlet:
-                    return await self._take_all(inlet)
+                    return await self._take_all(inlet, until)
             except Exception as error:
                 parked = parked_unread(error)
                 if parked is None:
@@ -128,22 +130,33 @@ class Feed(Generic[View]):
                 await self._batches.move_to(parked.position)
         return None
 
-    async def _take_all(self, inlet: Inlet[Any]) -> Parked | None:
-        parked, limit, take = None, self._batch, self._batches.take
-        if self._partition.count > 1:
-            limit, take = max(limit, PAGE_RECORDS_MIN), self._take_own
+    async def _take_all(self, inlet: Inlet[Any], until: int) -> Parked | None:
+        parked, limit = None, self._batch if self._partition.count == 1 else max(self._batch, PAGE_RECORDS_MIN)
+        read_until = 0  # the inlet also yields the records that were read ahead
         while parked is None and (records := await self._stop.unless_requested(lambda: inlet.pull(limit))):
-            parked = await take(records)
+            if records[0].position <= read_until:
+                records = [record for record in records if record.position > read_until]
+            if any(map(self._shares_replay, records)):
+                following = self._selection.stored(records[-1].position, until)
+                records = await read_ahead(records, following, self._shares_replay)
+                read_until = records[-1].position
+            if records:
+                parked = await self._take_own(records, until)
         return parked
 
-    async def _take_own(self, records: Sequence[Record]) -> Parked | None:
+    def _shares_replay(self, record: Record) -> bool:
+        return self._batches.replays_late(record) and self._partition.has(record.stream_id)
+
+    async def _take_own(self, records: Sequence[Record], until: int) -> Parked | None:
         """Handle the records of this partition. The others cost at most one more saved offset together."""
-        own = [record for record in records if self._partition.has(record.stream_id)]
-        for first in range(0, len(own), self._batch):
-            parked = await self._batches.take(own[first : first + self._batch])
-            if parked is not None:
+        has_others = self._partition.count > 1
+        own = [record for record in records if self._partition.has(record.stream_id)] if has_others else records
+        for batch in batches_of(own, self._batch, self._shares_replay):
+            parked = await self._batches.take(batch, until)
+            if parked is not None and has_others:
                 await self._batches.move_to(parked.position - 1)  # the events before it are not held up
             if parked is not None or self._stop.requested:
                 return parked
-        await self._batches.move_to(records[-1].position)
+        if has_others:
+            await self._batches.move_to(records[-1].position)
         return None

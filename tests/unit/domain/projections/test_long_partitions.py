@@ -194,6 +194,17 @@ async def test_a_kill_repeats_one_replay_and_one_event_of_other_streams(sites, j
     assert calls_of_both["mails"] <= SIDE + 1
 
 
+async def test_a_shared_replay_ends_where_catching_up_ends(sites, journal, target):
+    """An erasure limits it in the same way, and must not be passed."""
+    await heal(sites)
+    late = journal.replicated_event_stream("x", Noted, replica_id="c", follows="observed")
+    numbers = Numbers(journal, target, batch=1)
+    numbers.before_handling = lambda record: late.persist(Noted(99)) if numbers.calls.total() == 1 else None
+    await numbers.projection.catch_up()
+
+    assert (await numbers.of("x"), await late.sequence_number()) == (AGREED, len(AGREED) + 1)
+
+
 async def test_a_failing_event_parks_at_its_own_position_after_a_few_replays(sites, journal):
     positions = await heal(sites)
     numbers = Numbers(journal, at_least_once(journal))

@@ -80,6 +80,7 @@ nav:
   - Learn more:
       - learn/crdt-tutorial.md
       - learn/examples.md
+      - learn/auction.md
       - learn/from-akka.md
       - learn/when-not-to-use.md
   - Store events:

@@ -1,5 +1,6 @@
 """`Pipeline`: a source connected to a sink. `Run`: a pipeline that runs while a block executes."""
 
+import logging
 from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Generic, TypeVar
@@ -17,7 +18,9 @@ R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
 ENTERING_SECONDS = 1.0
-"""How long the task that created a run waits for another task to enter it."""
+"""How long the task that created a run waits for another task to enter it, before the log gets a hint."""
+
+_log = logging.getLogger("calliope.flow")
 
 
 class Pipeline(Generic[R_co]):
@@ -66,15 +69,14 @@ class Run(Generic[R]):
         return self._ended.is_set()
 
     async def result(self) -> R:
-        """Wait until the stream has ended, and return the sink's result.
+        """Wait until the stream has ended, and return the sink's result. A task must enter the run, now or later.
 
         Raises:
             RunDisposedError: the block was left before the stream ended, so there is no result.
-            RuntimeError: the calling task created this run, and no task entered it within a second.
         """
         self._listeners += 1
         try:
-            await self._check_entered()
+            await self._hint_unless_entered()
             await self._ended.wait()
         finally:
             self._listeners -= 1
@@ -85,15 +87,15 @@ class Run(Generic[R]):
             return result
         raise RunDisposedError
 
-    async def _check_entered(self) -> None:
-        # Any other task may wait without a limit, because the creator can still enter the run.
+    async def _hint_unless_entered(self) -> None:
+        # Any other task has good reason to wait, because the creator can still enter the run.
         if self._creator is None or self._creator is not host.current_task():
             return
         with anyio.move_on_after(ENTERING_SECONDS):  # the creator may just have passed the run to another task
             await self._ended.wait()
-        if self._creator is not None:
-            raise RuntimeError(
-                "the run was never entered, so the stream has not started: await run.result() inside "
+        if self._creator is not None:  # no error and no warning: that task may merely be slow
+            _log.info(
+                "run.result() waits for a run that no task has entered yet. If none will, await it inside "
                 "`async with source.running(sink) as run`, or use `await source.run_with(sink)`"
             )
 

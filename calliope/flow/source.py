@@ -216,7 +216,7 @@ class Source(Recipe[T_co]):
 
         `Source.of(2, 3).flat_map(range)` emits `0, 1, 0, 1, 2`.
 
-        The streams run one after another: each is closed before the next opens.
+        The streams run one after another: each is closed before the function is called for the next.
 
         Args:
             function: returns the stream for an element: a source, an iterable or an async iterable.
@@ -449,6 +449,8 @@ class Source(Recipe[T_co]):
     def throttle(self, n: int, seconds: float = 1.0, *, clock: Clock = LOOP_CLOCK) -> "Source[T_co]":
         """Emit at most `n` elements in any period of `seconds`; upstream waits, and no element is dropped.
 
+        A `map_async` before it starts a call only for an element that may pass now.
+
         Args:
             n: how many elements may pass in one period.
             seconds: the length of the period.
@@ -518,6 +520,8 @@ class Source(Recipe[T_co]):
         An iterator, a generator, a group, and the input of a sink or a branch cannot start again. With these, `retry`
         raises the original error, with a note. There are two exceptions: an iterator that has raised the error itself
         goes on if it has more elements, and so does a `Source.queue`, which loses the elements that were under way.
+
+        The logger `calliope.flow` gets each failure at `INFO`, and a warning after 8, 16, 32 … without progress.
 
         Args:
             attempts: how often to open upstream in one run, at most. The error of the last attempt is raised.

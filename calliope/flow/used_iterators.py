@@ -3,11 +3,17 @@
 A used iterator looks like a shorter stream, so a retry would turn an error into a success. The recipe does not show
 whether that will happen: the function of a `flat_map` can return a new iterator each time, or the same one. So each
 attempt notes the iterators that it has read, and a later attempt fails when it meets one of them again.
+
+A note must not keep its iterator alive, with the page or the open file behind it. But iterators that are written in C,
+such as `csv.reader`, `map` and `zip`, allow no weak reference, and their `id` is soon that of a new one. So only a few
+of those are noted, and held: the first ones, which the next attempt meets first, and the last ones, whose elements may
+have been under way.
 """
 
 import weakref
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
+from itertools import chain
 from typing import NamedTuple, TypeVar
 
 from calliope.flow.errors import StreamClosedError
@@ -19,6 +25,9 @@ ONE_RUN = "an iterator or a generator supports only one run"
 _REMEMBERED = 4096
 """How many iterators of one attempt are noted. A `flat_map` can read any number; the last ones to close matter."""
 
+_HELD = 8
+"""How many of the first, and how many of the last iterators without a weak reference are noted."""
+
 
 class InputGoneError(StreamClosedError):
     """An input that supports only one run was opened again. A retry raises its original error in place of this one."""
@@ -27,6 +36,47 @@ class InputGoneError(StreamClosedError):
 class _Use(NamedTuple):
     iterator: Callable[[], object]
     error: Exception | None
+
+
+class _Uses:
+    """The last use of each of a bounded number of iterators."""
+
+    def __init__(self) -> None:
+        # All are by the `id` of the iterator.
+        self._weak: OrderedDict[int, _Use] = OrderedDict()
+        self._first_held: dict[int, _Use] = {}
+        self._last_held: OrderedDict[int, _Use] = OrderedDict()
+
+    def __iter__(self) -> Iterator[tuple[object, Exception | None]]:
+        """Yield the iterators that still exist, each with its error."""
+        for use in chain(self._weak.values(), self._first_held.values(), self._last_held.values()):
+            if (iterator := use.iterator()) is not None:
+                yield iterator, use.error
+
+    def find(self, iterator: object) -> _Use | None:
+        """Return the use of an iterator, if it is noted."""
+        key = id(iterator)
+        use = self._first_held.get(key) or self._last_held.get(key) or self._weak.get(key)
+        return use if use is not None and use.iterator() is iterator else None
+
+    def add(self, iterator: object, error: Exception | None) -> None:
+        """Note a use, and forget an older one if there are too many."""
+        key = id(iterator)
+        try:
+            _append(self._weak, key, _Use(weakref.ref(iterator), error), _REMEMBERED)
+        except TypeError:
+            held = _Use(lambda: iterator, error)
+            if key in self._first_held or len(self._first_held) < _HELD:
+                self._first_held[key] = held
+            else:
+                _append(self._last_held, key, held, _HELD)
+
+
+def _append(uses: OrderedDict[int, _Use], key: int, use: _Use, most: int) -> None:
+    uses[key] = use
+    uses.move_to_end(key)
+    if len(uses) > most:
+        uses.popitem(last=False)
 
 
 class UsedIterators:
@@ -41,8 +91,9 @@ class UsedIterators:
         self._outer = outer
         self._outer_keeps_elements = outer_keeps_elements
         self._has_failed = False
-        self._current: OrderedDict[int, _Use] = OrderedDict()
-        self._earlier: dict[int, _Use] = {}
+        self._current = _Uses()
+        self._previous = _Uses()  # of the last failed attempt
+        self._older = _Uses()  # of all before it, which share one bound
 
     @property
     def has_failed(self) -> bool:
@@ -55,28 +106,27 @@ class UsedIterators:
         Raises:
             InputGoneError: an earlier attempt has read it, and may not have emitted all that it read.
         """
-        use = self._earlier.get(id(iterator))
-        if use is None or use.iterator() is not iterator:
+        use = self._previous.find(iterator) or self._older.find(iterator)
+        if use is None:
             return self._outer is not None and self._outer.begin(iterator)
         if use.error is None:
             raise InputGoneError(ONE_RUN)
         return True
 
-    def end(self, iterator: object, error: Exception | None = None) -> None:
+    def note(self, iterator: object, error: Exception | None = None) -> None:
         """Note that this attempt has read an iterator, with the iterator's own error if it may continue after that."""
-        self._current.pop(id(iterator), None)
-        self._current[id(iterator)] = _Use(_reference(iterator), error)
-        if len(self._current) > _REMEMBERED:
-            self._current.popitem(last=False)
+        self._current.add(iterator, error)
         if self._outer is not None:
-            self._outer.end(iterator, error if self._outer_keeps_elements else None)
+            self._outer.note(iterator, error if self._outer_keeps_elements else None)
 
     def fail_attempt(self, error: Exception) -> None:
         """End the attempt, after it was closed. An iterator's elements were all emitted only if its own error came."""
-        self._earlier = {key: use for key, use in self._earlier.items() if use.iterator() is not None}
-        for key, use in self._current.items():
-            self._earlier[key] = use if use.error is error else _Use(use.iterator, None)
-        self._current.clear()
+        for iterator, own_error in self._previous:
+            self._older.add(iterator, own_error)
+        self._previous = _Uses()
+        for iterator, own_error in self._current:
+            self._previous.add(iterator, own_error if own_error is error else None)
+        self._current = _Uses()
         self._has_failed = True
 
 
@@ -89,6 +139,7 @@ class RetriedIterator:
         self._keeps_elements = keeps_elements
         self._must_continue = used.begin(iterator)
         self._error: Exception | None = None
+        used.note(iterator)  # already now, so that an input of `merge` is among the first, whenever it ends
 
     def watched(self, elements: Iterator[T]) -> Iterator[T]:
         """Yield the elements of a synchronous iterator."""
@@ -121,11 +172,4 @@ class RetriedIterator:
 
     def close(self) -> None:
         """Note the iterator as used."""
-        self._used.end(self._iterator, self._error if self._keeps_elements else None)
-
-
-def _reference(iterator: object) -> Callable[[], object]:
-    try:
-        return weakref.ref(iterator)  # a strong reference would keep a file or a cursor open
-    except TypeError:
-        return lambda: iterator
+        self._used.note(self._iterator, self._error if self._keeps_elements else None)

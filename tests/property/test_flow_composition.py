@@ -153,7 +153,9 @@ def test_a_cancelled_run_closes_its_input_and_leaves_no_task(backend, origin, st
 
 
 @many
-@given(backends, origins, stages_of(set(STAGES) - {"take"}, 3), st.sampled_from([*WANTING_ALL, "async for"]))
+@given(
+    backends, origins, stages_of(set(STAGES) - {"take", "throttle"}, 3), st.sampled_from([*WANTING_ALL, "async for"])
+)
 def test_later_stages_keep_the_parallelism_of_an_earlier_one(backend, origin, stages, way):
     async def send(number):
         await anyio.sleep(1)

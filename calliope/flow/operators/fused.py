@@ -66,6 +66,19 @@ class FusedInlet(Supplier[T]):
             raise self._error
         return ()
 
+    async def read(self, limit: int, demand: Demand) -> Iterable[T]:
+        """Return an iterator that computes the results of one chunk as they are read; `()` at the end.
+
+        It may have no results. Read it to its end before the next call.
+        """
+        if self._error is not None:
+            raise self._error
+        if self._ended:
+            return ()
+        chunk = await (self._upstream.pull(limit) if self._read is None else self._read(limit, demand))
+        self._ended, self._whole = not chunk, False
+        return chain(self._stack(chunk), iter(self._check_end, None)) if chunk else ()
+
     def _draw(self, chunk: Iterable[Any]) -> list[T]:
         elements: list[T] = []
         self._whole = False

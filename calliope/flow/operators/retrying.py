@@ -8,6 +8,7 @@ from calliope.flow.arguments import check_callable, check_count
 from calliope.flow.clock import Clock, check_clock
 from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import Inlet, Open, Stage
+from calliope.flow.operators.failure_log import FailureLog
 from calliope.flow.operators.sequences import checked_errors
 from calliope.flow.running.closing import close
 from calliope.flow.used_iterators import InputGoneError, UsedIterators
@@ -77,13 +78,19 @@ class RetryPolicy:
             previous.add_note(note)
         return previous
 
-    async def pause(self, failures: int) -> None:
-        """Wait until the next attempt is due."""
+    def failure_log(self) -> FailureLog:
+        """Return the log for a series of attempts."""
+        return FailureLog(self.attempts, self._clock)
+
+    async def pause(self, failures: int, error: Exception, log: FailureLog) -> None:
+        """Log a failure, and wait until the next attempt is due."""
+        log.note_failure(failures, error)
         await self._clock.sleep(self._backoff.pause_seconds(failures, self._random()))
+        log.begin_attempt()
 
     async def call(self, function: Callable[[Any], Awaitable[T]], element: Any) -> T:
         """Return the result of the first call that succeeds."""
-        failures, failure = 0, None
+        failures, failure, log = 0, None, None
         while True:
             try:
                 return await function(element)
@@ -92,7 +99,8 @@ class RetryPolicy:
                 fatal, failure = self.fatal_error(error, failures, failure), error
             if fatal is not None:
                 raise fatal  # outside `except`, which would change its context
-            await self.pause(failures)
+            log = log or self.failure_log()  # most calls never need one
+            await self.pause(failures, failure, log)
 
 
 class RetryInlet(Supplier[T]):
@@ -105,28 +113,33 @@ class RetryInlet(Supplier[T]):
         self._failures = 0
         self._failure: Exception | None = None
         self._iterators: UsedIterators | None = None
+        self._log: FailureLog | None = None
 
     async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements of the current run; if it fails, start the next run."""
-        if self._iterators is None:
+        if self._iterators is None or self._log is None:
+            self._log = self._policy.failure_log()
             self._iterators = UsedIterators(demand.iterators, outer_keeps_elements=demand.keeps_elements)
         demand = demand._replace(iterators=self._iterators, keeps_elements=True)
         while True:
             try:
-                return await pull(self._inlet, limit, demand)
+                chunk = await pull(self._inlet, limit, demand)
             except Exception as error:
                 self._failures += 1
                 fatal, self._failure = self._policy.fatal_error(error, self._failures, self._failure), error
+            else:
+                self._log.note_elements(chunk)
+                return chunk
             if fatal is not None:
                 raise fatal
             await close(self._inlet)
             self._iterators.fail_attempt(self._failure)
-            await self._policy.pause(self._failures)
+            await self._policy.pause(self._failures, self._failure, self._log)
             self._inlet = self._open()
 
     async def aclose(self) -> None:
         """Close the current run."""
-        self._failure = self._iterators = None
+        self._failure = self._iterators = self._log = None
         await self._inlet.aclose()
 
 

@@ -1,6 +1,6 @@
 """Streams one after another: `concat`, `flat_map`, `defer`, `recover`. Each inlet is closed before the next opens."""
 
-from collections.abc import AsyncIterable, Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Generator, Iterable, Iterator, Sequence
 from inspect import isawaitable
 from itertools import islice
 from typing import Any, TypeVar
@@ -9,9 +9,11 @@ from calliope.flow.arguments import check_callable
 from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet, Open, Stage
 from calliope.flow.operators.awaiting import awaiting, is_asynchronous
+from calliope.flow.operators.fused import FusedInlet
 from calliope.flow.operators.origins import IterableInlet
+from calliope.flow.operators.pace import give_way
 from calliope.flow.operators.stages import Recipe, attaching, chained, check_recipes, inlet_of
-from calliope.flow.operators.transforms import accumulating, mapping
+from calliope.flow.operators.transforms import accumulating
 from calliope.flow.running.closing import close
 from calliope.flow.used_iterators import InputGoneError
 
@@ -69,11 +71,16 @@ def scanning(initial: Any, function: Callable[[Any, Any], Any]) -> Stage:
 
 
 class FlattenInlet(Supplier[T]):
-    """Emits the elements of each stream that its upstream emits."""
+    """Emits the elements of the stream that a function returns for each element of upstream.
 
-    def __init__(self, upstream: Inlet[Any]) -> None:
+    Streams can share something, as queries share a cursor, or the groups of `itertools.groupby` their input. So the
+    function and the synchronous stages before it get an element only when the stream before has ended.
+    """
+
+    def __init__(self, upstream: Inlet[Any], function: Callable[[Any], Any]) -> None:
         self._upstream = upstream
-        self._outer: Iterator[Any] = iter(())
+        self._function = function
+        self._outer: Iterator[Any] | None = None  # the rest of the last chunk of upstream
         self._inner: Iterator[T] | None = None
         self._inlet: Inlet[T] | None = None
         self._error: Exception | None = None
@@ -84,6 +91,8 @@ class FlattenInlet(Supplier[T]):
         chunk: list[T] = []
         size = min(limit, CHUNK)
         self._is_retried = demand.iterators is not None
+        if self._outer is not None and self._inlet is None:
+            await give_way()  # the next elements come from plain iterables, which never wait
         while not self._fill(chunk, size):
             if self._inlet is not None:
                 if elements := await pull(self._inlet, limit, demand):
@@ -93,11 +102,16 @@ class FlattenInlet(Supplier[T]):
                 # One inner stream may already satisfy the demand, so a limited demand opens one inner stream at a
                 # time.
                 streams = demand._replace(total=EVERYTHING if demand.wants_all else 1, on_group_run=None)
-                outer = await pull(self._upstream, limit if limit == EVERYTHING else 1, streams)
+                outer = await self._read_upstream(limit if limit == EVERYTHING else 1, streams)
                 if not outer:
                     break
                 self._outer = iter(outer)
         return chunk
+
+    def _read_upstream(self, limit: int, demand: Demand) -> Awaitable[Iterable[Any]]:
+        if isinstance(self._upstream, IterableInlet | FusedInlet):
+            return self._upstream.read(limit, demand)
+        return pull(self._upstream, limit, demand)
 
     def _fill(self, chunk: list[T], size: int) -> bool:
         """Add the elements that are ready, without waiting; return whether to emit the chunk now."""
@@ -118,13 +132,15 @@ class FlattenInlet(Supplier[T]):
                 if len(chunk) == size:
                     return
                 self._inner = None
-            for stream in self._outer:
+            for element in self._outer or ():
+                stream = self._function(element)
                 if type(stream) in (list, tuple) and len(stream) <= size - len(chunk):
                     chunk += stream
                 else:
                     self._enter(stream)
                     break
             else:
+                self._outer = None
                 return
 
     def _enter(self, stream: Any) -> None:
@@ -145,7 +161,7 @@ class FlattenInlet(Supplier[T]):
 
     async def aclose(self) -> None:
         """Close the current inner stream and upstream."""
-        self._outer, self._error = iter(()), None
+        self._outer = self._error = None
         try:
             await self._close_inner()
         finally:
@@ -154,7 +170,10 @@ class FlattenInlet(Supplier[T]):
 
 def flat_mapping(function: Callable[[Any], Any]) -> Stage:
     """Make the stage of `Source.flat_map`."""
-    return chained(awaiting(function) if is_asynchronous(function) else mapping(function), attaching(FlattenInlet))
+    check_callable("function", function)
+    if is_asynchronous(function):
+        return chained(awaiting(function), flat_mapping(lambda stream: stream))
+    return attaching(lambda upstream: FlattenInlet(upstream, function))
 
 
 class DeferInlet(Supplier[T]):

@@ -58,7 +58,9 @@ class ThrottleInlet(Supplier[T]):
         if not self._room:
             await self._clock.sleep(self._passed[0][0] + self._seconds - self._clock.now())
             self._room += self._passed.popleft()[1]
-        chunk = await pull(self._upstream, min(limit, self._room), demand)
+        # The demand is cut too. Otherwise a `map_async` before this stage would start calls beyond the rate.
+        allowed = demand._replace(total=min(demand.total, self._room), is_open_ended=False)
+        chunk = await pull(self._upstream, min(limit, self._room), allowed)
         self._room -= len(chunk)
         self._passed.append((self._clock.now(), len(chunk)))
         return chunk

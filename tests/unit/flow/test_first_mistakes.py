@@ -23,13 +23,22 @@ async def test_awaiting_a_source_says_how_to_run_it() -> None:
             assert not hasattr(source, "__await__")
 
 
-async def test_the_result_of_a_run_that_was_never_entered_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_creator_of_a_run_waits_for_a_late_worker_with_a_hint(monkeypatch, caplog) -> None:
     monkeypatch.setattr(pipeline, "ENTERING_SECONDS", 0)
+    caplog.set_level("INFO", "calliope.flow")
     run = Source.of(1).running(Sink.collect())
-    with anyio.fail_after(30), pytest.raises(RuntimeError, match=r"never entered.*async with"):
-        await run.result()
-    async with run:
-        assert await run.result() == [1]
+
+    async def enter_late() -> None:
+        while "async with" not in caplog.text:
+            await anyio.lowlevel.checkpoint()
+        async with run:
+            await run.result()
+
+    with anyio.fail_after(30):
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(enter_late)
+            assert await run.result() == [1]
+    assert [record.levelname for record in caplog.records] == ["INFO"]
 
 
 async def test_another_task_may_wait_long_before_the_run_is_entered(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -224,3 +224,14 @@ async def test_the_event_loop_clock_matches_the_time_of_the_loop() -> None:
     before = anyio.current_time()
     await clock.sleep(-1)
     assert before <= clock.now() <= anyio.current_time()
+
+
+@pytest.mark.parametrize("stage", ["map_async", "map_async_unordered"])
+async def test_throttle_limits_the_calls_before_it(clock: ManualClock, seen: list[Any], stage: str) -> None:
+    async def request(_number: int) -> None:
+        seen.append(clock.now())
+
+    calls = getattr(Source.from_iterable(range(200)), stage)(request, 50)
+    async with calls.throttle(5, 1, clock=clock).running(Sink.drain()):
+        await clock.advance(2.5)
+    assert seen == [0] * 5 + [1] * 5 + [2] * 5

@@ -53,10 +53,7 @@ async def page() -> FileResponse:
 async def screen(request: Request, search: str = "") -> Any:
     """Send each part of the page whenever it changes. The parts share a feed, because browsers allow only a few."""
     shop: Shop = request.state.shop
-    try:
-        found = shop.products.watch_search(search, order_by=None if search else "name COLLATE NOACCENT", limit=50)
-    except ValueError as error:  # the text is too long
-        raise HTTPException(422, str(error)) from error
+    found = shop.products.watch_search(search, order_by=None if search else "name COLLATE NOACCENT", limit=50)
     parts = named("status", shared.watch_sync_status()).merge(
         named("tills", shop.records.watch(BY_TILL)),
         named("categories", shop.records.watch(BY_CATEGORY)),

@@ -95,15 +95,22 @@ async def test_like_keeps_its_meaning_with_any_pattern(things):
     assert await things.find("site NOT LIKE :p", p=None) == {}
 
 
-async def test_a_long_text_is_refused_and_no_word_is_dropped(things):
-    words = [f"w{number}" for number in range(65)]
-    await things.insert_many({str(count): Inspection(" ".join(words[:count])) for count in (63, 64)})
-    assert [*await things.search(" ".join(words[:64] * 2).ljust(4096))] == ["64"]
-    for text, reason in [("-".join(words), "64 different words, not 65"), ("a" * 4097, "4,096 characters, not 4,097")]:
-        with pytest.raises(ValueError, match=reason):
-            await things.search(text)
-        with pytest.raises(ValueError, match=reason):
-            things.watch_search(text)
+@pytest.mark.parametrize("count", [64, 65, 800])
+@pytest.mark.parametrize("separator", [" ", "-"])
+async def test_every_word_of_a_long_text_counts(things, count, separator):
+    words = [f"w{number:03}" for number in range(count)]
+    texts = {"all": words, "longer": [f"{word}x" for word in words], "no first": words[1:], "no last": words[:-1]}
+    await things.insert_many({name: Inspection(" ".join(each)) for name, each in texts.items()})
+    text = separator.join(words)
+    assert [*await things.search(text)] == ["all", "longer"]
+    assert {*await things.search(f"{text} w w0")} == {"all", "longer"}
+    assert [*await things.watch_search(f"{text} w000x").run_first()] == ["longer"]
+
+
+async def test_the_end_of_a_very_long_text_is_ignored(things):
+    await things.insert(Inspection("pump"), id="a")
+    assert [*await things.search("pump".ljust(4096) + "valve")] == ["a"]
+    assert await things.search("pump".ljust(4095) + "valve") == {}
 
 
 @pytest.mark.parametrize("form", ["A-{}-{}-{}", "10.{}.{}.{}", "Row {} {} {}", "{}/{}_{}"])

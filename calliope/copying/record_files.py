@@ -70,7 +70,8 @@ def _copy(file: Path, target: Path) -> None:
                 f"{file} is damaged: replace it with a copy from another member or backup. In the folder of a node or"
                 " hub, you can also delete it"
             )
-        shutil.copymode(file, temporary)
+        with suppress(OSError):  # a share, such as one of SMB, can have fixed modes
+            shutil.copymode(file, temporary)
         temporary.replace(target / file.name)
     except FileNotFoundError:
         if file.exists():  # otherwise the node has just evicted or collected it

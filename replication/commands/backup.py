@@ -1,11 +1,13 @@
 """`calliope backup` and `calliope restore`: save a running journal with its archive, and bring both back."""
 
 from functools import partial
+from pathlib import Path
 
 import anyio
 import click
 
 from calliope.copying import Manifest, back_up, restore
+from calliope.copying.manifest import JOURNAL
 from replication.commands.copy import show_progress, shown
 from replication.commands.journals import (
     archive_option,
@@ -16,6 +18,7 @@ from replication.commands.journals import (
     journal_option,
 )
 from replication.commands.output import counted, echo, progress
+from replication.commands.output.missing_files import missing_in_backup
 
 
 @click.command("backup")
@@ -36,6 +39,7 @@ def make_backup(
 
     The backup shows one moment, and has the files of records. Every event and file is checked. FOLDER appears only when
     it is complete, and only you may read it. Keys of personal data and the mark file of a node are never part of it.
+    The command says how many referenced files it lacks, because the node lacks them too.
     """
     journal, folder = chosen_with("folder", names, journal)
     existing(journal, read_only=True, archive=archive)
@@ -43,7 +47,8 @@ def make_backup(
     with checked_arguments():
         save = partial(back_up, journal, folder, archive=archive, ignore_missing_archives=ignore_missing_archives)
         manifest = anyio.run(partial(save, files=files, on_progress=show_progress))
-    echo(f"{folder}: saved {_described(manifest)}")
+    missing = anyio.run(missing_in_backup, Path(folder, JOURNAL))
+    echo(f"{folder}: saved {_described(manifest)}{missing and f'; {missing}'}")
 
 
 @click.command("restore")

@@ -12,15 +12,19 @@ import anyio
 import click
 import msgspec
 
+from calliope.copying.manifest import JOURNAL
 from calliope.runtime.background_tasks import single_error
+from calliope.stores.replica.record_files import beside
 from replication.commands.journals import check_is_no_file, checked_arguments
 from replication.commands.node import LOG_LEVELS, SECONDS_MAX, compression_option
 from replication.commands.output import Listing, counted, echo, format_option, log_to_terminal, note, progress
 from replication.commands.output.command_list import list_by_job
+from replication.commands.output.missing_files import missing_in_backup
 from replication.commands.signals import received
 from replication.core.settings import Settings
+from replication.engine.files.pulling import SPACE_FULL
 from replication.errors import SpaceError
-from replication.spaces import back_up_hub, move_in, move_out, restore_hub, restore_space
+from replication.spaces import HubBackup, back_up_hub, move_in, move_out, restore_hub, restore_space
 from replication.spaces.backups.manifest import read_manifest
 from replication.spaces.folder import Folder, checked_path
 from replication.spaces.fullness import has_reached
@@ -253,7 +257,8 @@ def limit(data: str, space: str, mib: int | None, *, default: bool) -> None:
 def free_files(data: str, space: str) -> None:
     """Delete the unused files of SPACE early.
 
-    Files that no record refers to otherwise stay for 30 days. The hub still waits for all writing devices.
+    Files that no record refers to otherwise stay for 30 days. The hub still waits for all writing devices. Each
+    device that syncs deletes its copies too.
     """
     _call(data, lambda registry: registry.free_files(space))
     note(f"the hub deletes the unused files of {space} when all its writing devices have synced")
@@ -273,6 +278,20 @@ def backup(data: str, folder: str, keys: str | None, **flags: bool) -> None:
     made = _call(data, lambda registry: back_up_hub(registry, folder, keys=keys, **flags), doing="saving the spaces")
     echo(str(made.folder))
     note(f"{counted(len(made.copied), 'space')} copied, {len(made.unchanged):,} unchanged")
+    for line in _call(data, partial(_missing_files, made), doing="counting the missing files"):
+        echo(line, err=True)  # scripts read the path from the standard output
+
+
+async def _missing_files(made: HubBackup, registry: Registry) -> list[str]:
+    """Return a line for each space that lacks files in a backup."""
+    lines, copied = [], set(made.copied)
+    for space in await registry.spaces():
+        saved = made.folder / "spaces" / space.journal.parent.name / JOURNAL
+        # Most spaces of a large hub are unchanged. Those that never had to do with files are not worth opening.
+        may_lack = space.name in copied or beside(space.journal).exists()
+        if may_lack and saved.exists() and (missing := await missing_in_backup(saved)):
+            lines.append(f"space {space.name}: {missing}; `calliope hub list {space.name}` shows the devices")
+    return lines
 
 
 @hub.command("restore")
@@ -362,9 +381,12 @@ def _space_cells(folder: Folder, space: SpaceSummary) -> list[str]:
     size = f"{space.size_bytes:,} bytes" if space.size_bytes else "no journal"
     if space.bytes_max is not None:  # the files can be larger than the limit, and have free room
         is_full = has_reached(folder, space.journal.parent.name, space.name, space.bytes_max)
+        is_full = is_full or space.file_refusal == SPACE_FULL
         size += f", limit {space.bytes_max:,} ({'full' if is_full else 'not full'})"
     if space.file_bytes:
         size += f", files: {space.file_bytes:,} bytes"
+    if space.file_refusal:
+        size += f", refuses files: {space.file_refusal}"
     devices = f"devices: {space.device_count}" + ("" if space.state == "served" else f" ({space.state})")
     return [space.name, devices, size, str(space.journal)]
 

@@ -18,7 +18,9 @@ from calliope.verification import Damage, Verification, verify_journal
 from replication.commands.journals import checked_arguments, chosen, journal_option
 from replication.commands.output import counted, echo, progress
 from replication.commands.output.key_notes import described
+from replication.commands.output.missing_files import described_missing
 from replication.records.inspection.counts import count_keys
+from replication.records.inspection.missing_files import count_missing_files
 
 SHOWN_MAX = 100
 """How many damaged places to list."""
@@ -31,9 +33,9 @@ def verify(file: str | None, journal: str | None) -> None:
     """Read JOURNAL completely, and report whether it is whole.
 
     This reads every page, including free ones, the write-ahead log, every event and every index, and decodes every CRDT
-    key and record. It checks the files of records that are on this node. It changes nothing, and other programs can
-    write meanwhile. The exit code is 0 if the journal is whole, 1 if it is damaged (with a list of what and where), and
-    2 if the file is not a journal.
+    key and record. It checks the files of records that are on this node, and counts the missing ones, which are no
+    damage. It changes nothing, and other programs can write meanwhile. The exit code is 0 if the journal is whole, 1 if
+    it is damaged (with a list of what and where), and 2 if the file is not a journal.
 
     It does not have your classes, so it cannot tell whether a record fits its class, or decode a CRDT of your own.
     """
@@ -64,28 +66,33 @@ async def _check_keys(verification: Verification) -> str:
     try:
         async with Journal.open(verification.path, read_only=True) as journal:
             counts = await count_keys(journal, decodes_all=True)
-            noted = await noted_folder(journal.store)
+            folders = _folders_of_files(verification, await noted_folder(journal.store))
+            missing = described_missing(await count_missing_files(journal, folders))
     except JournalBusyError as error:
         return f"; its keys have the right checksums, but were not decoded: {error}"
     verification.damages += [Damage(f"key {key!r}", reason) for key, reason in counts.damaged.items()]
-    files = _check_files(verification, noted)
+    files = _check_files(verification, folders) + (missing and f"; {missing}")
     if not counts:
         return files
     rest = f" but {counts.unreadable:,}, whose type or changes this command does not know" if counts.unreadable else ""
     return f"; {described(counts)}, all decoded{rest}{files}"
 
 
-def _check_files(verification: Verification, noted: Path | None) -> str:
-    """Add the damaged files of records to a verification, and describe the files."""
+def _folders_of_files(verification: Verification, noted: Path | None) -> list[Path]:
+    """Return the folders with the files of records. If one is lost, add that to the verification."""
     path = Path(verification.path)
     try:
         if path.name == JOURNAL and path.with_name(MANIFEST).exists():
             read_manifest(path.parent)  # it counts the files
             noted = None  # that is the folder of the original
-        folders = folders_of(path, noted, "run the command where the node runs")
+        return folders_of(path, noted, "run the command where the node runs")
     except CopyRefusedError as error:
         verification.damages.append(Damage("files", str(error)))
-        return ""
+        return []
+
+
+def _check_files(verification: Verification, folders: list[Path]) -> str:
+    """Add the damaged files of records to a verification, and describe the files."""
     files = [file for folder in folders for file in files_in(folder)]
     damaged = [file for file in files if not is_whole(file, file.name) and file.exists()]
     verification.damages += [Damage(str(file), "it does not match its checksum") for file in damaged]

@@ -19,6 +19,9 @@ DOCUMENTS = "calliope:document"
 FILES_ROLL_CALL = "calliope:files roll call"
 """A keeper changes this key before it deletes files; see `engine/files/collecting.py`. It is not listed."""
 
+FILES_FREED = f"{FILES_ROLL_CALL}, early"
+"""Counts the runs of `hub free-files`. It begins like the roll call, so that older releases do not list it either."""
+
 OWN_PREFIXES = (EXPIRY, REQUESTS, DOCUMENTS, FILES_ROLL_CALL)
 
 PAGE_KEYS = 1_000

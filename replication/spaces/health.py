@@ -19,6 +19,7 @@ import anyio.to_thread
 from aiohttp import web
 
 from calliope.errors import CalliopeError, StorageError
+from replication.engine.files.backlog import BacklogNote, backlog_of
 from replication.http_api.answers import answer
 from replication.http_api.cluster.cluster_routes import HEALTHY_SECONDS
 from replication.http_api.cluster.metrics import CONTENT_TYPE, family
@@ -147,17 +148,23 @@ class Health:
     async def _measure(self) -> list[str]:
         folder, rows, limit = self._folder, self._served.values(), self._spaces.rules.space_bytes_max
 
-        def measure() -> tuple[list[int], set[str]]:
+        def measure() -> tuple[list[int], set[str], dict[str, BacklogNote]]:
             full = {row.name for row in rows if has_reached(folder, row.id, row.name, row.bytes_max or limit)}
-            return [folder.file_bytes(row.id) for row in rows], full
+            backlogs = {row.name: backlog_of(folder.journal(row.id)) for row in rows}
+            return [folder.file_bytes(row.id) for row in rows], full, backlogs
 
-        sizes, full = await anyio.to_thread.run_sync(measure)
+        sizes, full, backlogs = await anyio.to_thread.run_sync(measure)
         for name in sorted(full - self._full):
             _log.warning("the space %s is full; delete keys or records in it, or raise its limit", name)
         self._full = full
-        full_count = len(sizes) if any(map(is_disk_full, self._folders())) else len(full)
+        full_of_files = {name for name, each in backlogs.items() if each.is_for_lack_of_room}  # these log it themselves
+        full_count = len(sizes) if any(map(is_disk_full, self._folders())) else len(full | full_of_files)
+        refusing_count = sum(bool(each.refusal) for each in backlogs.values())
+        holder_count = sum(len(each.holders) for each in backlogs.values())
         return [
-            _gauge("full_spaces", "Spaces that have reached their size limit; all if the disk is full.", full_count),
+            _gauge("full_spaces", "Spaces without room for writes or files; all if the disk is full.", full_count),
+            _gauge("spaces_refusing_files", "Spaces that refuse files, for any reason.", refusing_count),
+            _gauge("devices_with_unsent_files", "Devices that have files which their space lacks.", holder_count),
             _gauge("journal_bytes", "The size of the files of all journals.", sum(sizes)),
             _gauge("largest_journal_bytes", "The size of the files of the largest journal.", max(sizes, default=0)),
         ]

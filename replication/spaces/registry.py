@@ -7,6 +7,7 @@ import secrets
 import sqlite3
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Self
 
 import anyio
@@ -14,6 +15,7 @@ import anyio.to_thread
 
 from calliope.stores.files import open_beside, sync_folder
 from calliope.stores.replica.record_files import beside, files_in
+from replication.engine.files.backlog import backlog_of
 from replication.engine.files.file import size_of
 from replication.engine.files.folder import FREE_EARLY
 from replication.errors import SpaceError
@@ -249,13 +251,20 @@ class Registry:
             raise TypeError(f"bytes_max must be an int or None, not {bytes_max!r:.100}")
         if bytes_max is not None and not 0 < bytes_max < 2**63:
             raise ValueError(f"bytes_max must be more than 0 and less than 2**63, not {bytes_max}")
+
+        def change(connection: sqlite3.Connection, space_id: str) -> None:
+            set_detail(connection, space_id, "bytes_max", bytes_max)
+            if backlog_of(self.folder.journal(space_id)).refusal:  # only an open space can find that this has ended
+                connection.execute("UPDATE spaces SET due = 0 WHERE id = ?", (space_id,))
+
         await self._refuse_old_hub()
-        await self._change(space, lambda connection, space_id: set_detail(connection, space_id, "bytes_max", bytes_max))
+        await self._change(space, change)
 
     async def free_files(self, space: str) -> None:
         """Let the hub delete the files that no record refers to now, without `Settings.keep_unused_files_seconds`.
 
         The hub deletes them later, when all writing devices have synced: an absent one may still refer to them.
+        Each device that syncs deletes its copies too, except files that it has never sent.
 
         Raises:
             SpaceError: the space is unknown.
@@ -263,7 +272,7 @@ class Registry:
 
         def ask(connection: sqlite3.Connection, space_id: str) -> None:
             files = beside(self.folder.journal(space_id))
-            if any(files.glob("file-*")):  # otherwise the request would wait, and apply to later files
+            if files.is_dir():  # also if it has no files any more, because devices can have copies
                 os.close(open_beside(files / FREE_EARLY, self.folder.registry))
                 sync_folder(files)
                 connection.execute("UPDATE spaces SET due = 0 WHERE id = ?", (space_id,))
@@ -296,7 +305,8 @@ class Registry:
         def summary(name: str, space_id: str, device_count: int, bytes_max: int | None, state: Any) -> SpaceSummary:
             journal = folder.journal(space_id)
             attached = sum(size_of(file.name) for file in files_in(beside(journal)))
-            return SpaceSummary(name, journal, folder.file_bytes(space_id), device_count, bytes_max, state, attached)
+            size_bytes, refusal = folder.file_bytes(space_id), backlog_of(journal).refusal
+            return SpaceSummary(name, journal, size_bytes, device_count, bytes_max, state, attached, refusal)
 
         return await anyio.to_thread.run_sync(lambda: [summary(*row) for row in rows])
 
@@ -308,9 +318,14 @@ class Registry:
         """
         await self.sightings.store()
         has_hub = await anyio.to_thread.run_sync(self.folder.has_hub)
-        return await self.tables.transaction(
-            lambda connection: devices_of(connection, row_of(connection, space).id, has_hub=has_hub)
-        )
+
+        def read(connection: sqlite3.Connection) -> list[Device]:
+            space_id = row_of(connection, space).id
+            holders = backlog_of(self.folder.journal(space_id)).holders
+            devices = devices_of(connection, space_id, has_hub=has_hub)
+            return [replace(each, is_ahead=True) if each.name in holders else each for each in devices]
+
+        return await self.tables.transaction(read)
 
     async def _refuse_old_hub(self) -> None:
         if await anyio.to_thread.run_sync(self.folder.has_old_hub):

@@ -122,6 +122,7 @@ class SpaceSummary:
         bytes_max: its own size limit; None if that of the hub applies.
         state: "served"; "moved" after `move_out`; "restoring" or "arriving" until a restore or `move_in` has ended.
         file_bytes: the size of the files of its records.
+        file_refusal: why it refuses files that devices have offered; empty if it refuses none.
     """
 
     name: str
@@ -131,6 +132,7 @@ class SpaceSummary:
     bytes_max: int | None = None
     state: Literal["served", "moved", "restoring", "arriving"] = "served"
     file_bytes: int = 0
+    file_refusal: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +146,7 @@ class Device:
         last_seen: when it was last connected, in UTC; None if the hub has no record of that.
         is_connected: whether it is connected now.
         is_behind: whether the space has entries that the device has not confirmed; None if that is unknown.
-        is_ahead: whether the device had writes that the space lacks, such as refused ones; None if that is unknown.
+        is_ahead: whether the device had writes or files that the space lacks, such as refused ones; None if unknown.
 
     Comparisons ignore the last four.
     """

@@ -83,7 +83,7 @@ class LostKeys:
                     self._ours.setdefault(stored.key, [])
             after = page[-1].key
         for key in list(self._ours):
-            if key.startswith(REQUESTS) or key in (*NOTICES, ROLL_CALLS, FILES_ROLL_CALL):
+            if key.startswith((REQUESTS, FILES_ROLL_CALL)) or key in (*NOTICES, ROLL_CALLS):
                 state = await self._losing.keys.look(key)
                 for each in self._ours.pop(key):
                     await self._retries.see(each.log_id, each.change, _actions(state, [each]))

@@ -7,6 +7,9 @@
 
 A mirror skips a reference that is added and removed at once, although a member may have copied it in between. So the
 collector also searches each new log entry, and repeats the third step after a snapshot, which brings no entries.
+
+`hub free-files` lets the files that are unused skip the second step. The hub counts these requests in a key, from which
+its devices learn of them.
 """
 
 import time
@@ -15,12 +18,13 @@ from contextlib import suppress
 from math import inf
 
 import msgspec
+from anyio.lowlevel import checkpoint
 
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
-from replication.engine.files.file import ids_in
 from replication.engine.files.folder import FREE_EARLY
+from replication.engine.files.references import named_by
 from replication.engine.files.stock import Stock
 
 _NOTE = "unused.json"
@@ -34,22 +38,31 @@ class _Batch(msgspec.Struct):
 
 
 class _Steps(msgspec.Struct):
-    """The files in each step; for the second, since when. The `hurried` ones skip it. `searched` names log entries."""
+    """The files in each step; for the second, since when. The `hurried` ones skip it. `searched` names log entries.
+
+    `request_count` says how many requests of the hub a device has heeded.
+    """
 
     first: _Batch = msgspec.field(default_factory=_Batch)
     second: dict[str, float] = {}
     third: _Batch = msgspec.field(default_factory=_Batch)
     hurried: set[str] = set()
     searched: dict[str, int] = {}
+    request_count: int = 0
 
 
 class Collector:
-    """Takes unused files through the steps, which outlast a restart. `call_roll` returns False if it cannot write."""
+    """Takes unused files through the steps, which outlast a restart. `call_roll` returns False if it cannot write.
+
+    Attributes:
+        on_request: awaited when an operator has asked to free files, before that request is deleted.
+    """
 
     def __init__(
         self, stock: Stock, store: ReplicaStore, keep_seconds: float, call_roll: Callable[[], Awaitable[bool]]
     ) -> None:
         self._stock, self._store, self._keep_seconds, self._call_roll = stock, store, keep_seconds, call_roll
+        self.on_request: Callable[[], Awaitable[object]] = checkpoint
         self._steps = _Steps()
         self._change_count = self._saved_count = 0
         self._looked_at = time.time()
@@ -84,7 +97,7 @@ class Collector:
     def search(self, entry: LogEntry) -> None:
         """Spare the files that an entry names, unless a start reads that entry again."""
         if self._stock.unused and entry.number > self._steps.searched.get(entry.log_id, 0):
-            for file_id in ids_in(entry.body):
+            for file_id in named_by(entry):
                 self.spare(file_id)
 
     def repeat_third_step(self) -> None:
@@ -93,6 +106,16 @@ class Collector:
             self._steps.second.update(dict.fromkeys(self._steps.third.ids, 0.0))
             self._steps.third = _Batch()
             self._change_count += 1
+
+    async def heed_requests(self, count: int, catch_up: Callable[[], Awaitable[None]]) -> None:
+        """Hurry the unused files if the hub's count of requests is new."""
+        steps, stock = self._steps, self._stock
+        if count != steps.request_count:
+            await catch_up()
+            steps.hurried |= stock.unused - stock.unsent  # an unsent file has no other copy, and may be in an open form
+            steps.request_count = count
+            if stock.held or stock.parts:  # otherwise there may be no folder for the note
+                self._change_count += 1
 
     async def collect(self, stable: VersionVector, catch_up: Callable[[], Awaitable[None]]) -> None:
         """Take the steps that are possible now. `catch_up` lets the stock see all entries, the stable ones too."""
@@ -104,6 +127,7 @@ class Collector:
             await catch_up()
             steps.searched = searched.to_dict()
             if is_hurried:
+                await self.on_request()
                 steps.hurried |= stock.unused
                 self._change_count += 1
             while not stock.unreadable and await self._step(stable):

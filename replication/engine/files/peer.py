@@ -1,6 +1,7 @@
 """`Peer`: what one conversation knows about files. None of it outlasts the connection.
 
-Invariant: it remembers only ids that this node holds or wants. So no peer can fill the memory with ids.
+Invariant: it remembers only ids that this node holds or wants, and a bounded number that the peer owes. So no peer can
+fill the memory with ids.
 """
 
 from collections.abc import Awaitable, Callable
@@ -21,6 +22,8 @@ PIECE_SECONDS = 0.25
 
 _SMALLEST_PIECE_BYTES = 2048
 
+_OWED_IDS = 10_000
+
 
 @dataclass
 class _Question(Generic[M]):
@@ -37,6 +40,7 @@ class Peer:
         untold: the files whose state it must hear, as an ordered set.
         rounds_asked, rounds_ended: a *round* ends when neither side has anything left to tell.
         available, queue: the wanted files that it has, and a heap of them that can have outdated items.
+        owed: the files that it owes and that this keeper lacks. Their records may not have arrived.
         served: how far it has read the files that this node owes.
         their_refusal, our_refusal: why it does not pull from this node, and why this node does not pull from it.
     """
@@ -48,6 +52,7 @@ class Peer:
         self.untold: dict[str, None] = {}
         self.rounds_asked = self.rounds_ended = 0
         self.available: set[str] = set()
+        self.owed: set[str] = set()
         self.queue: list[tuple[bool, int, str]] = []
         self.served: dict[str, int] = {}
         self.their_refusal = self.our_refusal = ""
@@ -62,6 +67,13 @@ class Peer:
     def is_busy(self) -> bool:
         """Whether the conversation must go on. A refusal can last for days, so it does not count."""
         return self.is_talking or bool(self._answering) or (self.is_pulling and not self.our_refusal)
+
+    def note_owed(self, file_id: str, *, is_owed: bool) -> None:
+        """Bring `owed` up to date."""
+        if not is_owed:
+            self.owed.discard(file_id)
+        elif len(self.owed) < _OWED_IDS:
+            self.owed.add(file_id)
 
     async def ask(self, message: M) -> M:
         """Send a question and return its answer, or raise `ConnectionLostError`."""

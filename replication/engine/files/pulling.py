@@ -26,9 +26,9 @@ LOOK_SECONDS = 0.5
 RETRY_SECONDS = 15.0
 """How long no file is pulled after the disk has failed."""
 
-# The sync status of the peer looks for the words "is full".
+# The sync status of the peer and the metrics of a hub look for the words "is full".
 _DISK_FULL = "the disk of the receiver is full, except for the room that records need"
-_SPACE_FULL = "the space is full of files; raise its limit. Records still sync"
+SPACE_FULL = "the space is full of files; raise its limit. Records still sync"
 
 _log = logging.getLogger("calliope.replication")
 
@@ -65,12 +65,21 @@ class Puller:
     @property
     def wanted(self) -> set[str]:
         """The files to pull."""
-        return {*filter(self.wants, self.awaited), *(self._stock.missing if self._keeps else ())}
+        stock = self._stock
+        if not self._keeps:
+            return {*filter(self.wants, self.awaited)}
+        return {*filter(self.wants, [*self.awaited, *stock.removed]), *stock.missing}
 
     def wants(self, file_id: str) -> bool:
         """Return whether a file is to be pulled."""
-        is_needed = file_id in self.awaited or (self._keeps and file_id in self._stock.used)
+        is_needed = file_id in self.awaited or (self._keeps and self._must_keep(file_id))
         return is_needed and file_id not in self._stock.held
+
+    def _must_keep(self, file_id: str) -> bool:
+        if file_id in self._stock.used:
+            return True
+        # An older release takes the removed key of a dict for a reference, and its `sync` waits for our confirmation.
+        return file_id in self._stock.removed and any(file_id in peer.owed for peer in self._peers)
 
     def left(self, file_id: str) -> int:
         """Return how many bytes of a file have not arrived."""
@@ -116,7 +125,7 @@ class Puller:
         if size > FILE_BYTES_MAX:
             return f"a file must have at most {FILE_BYTES_MAX:,} bytes, not {size:,}"
         if file_id not in stock.parts and stock.byte_count + size > self.quota():
-            return _SPACE_FULL
+            return SPACE_FULL
         with suppress(OSError):  # the write then fails too, and is reported
             if not stock.folder.has_room(self.left(file_id)):
                 return _DISK_FULL

@@ -2,7 +2,9 @@
 
 # ruff: noqa: ASYNC240 - the files are tiny
 
+import errno
 import json
+import os
 import shutil
 import sys
 import tarfile
@@ -240,3 +242,41 @@ async def test_a_closed_space_frees_its_unused_files_on_request(tmp_path):
         await command("hub free-files acme --data hub")
         await until(lambda: not unused.exists())
     assert used.exists()
+
+
+async def test_verify_and_the_backups_count_the_missing_files(tmp_path, monkeypatch):
+    monkeypatch.setattr(saving, "RECENT_SECONDS", 0)
+    monkeypatch.setattr(sys, "frozen", True, raising=False)  # these files need no interpreter
+    async with hub_in(tmp_path) as hub:
+        await admitted(hub, "acme")
+        _, *lost = [await attach_at(hub, name) for name in ("pump", "tank", "pipe")]
+    journal = next(Path("hub").rglob("journal.db"))
+    assert "missing" not in await command(f"verify {journal}") + await command(f"backup {journal} whole")
+    for file in lost:
+        file.unlink()
+    for line in (f"verify {journal}", f"backup {journal} saved", "verify saved/journal.db"):
+        assert "1 file; 2 referenced files are missing" in await command(line)
+    for _ in ("copied", "unchanged"):
+        assert "space acme: 2 referenced files are missing" in await command("hub backup backups --data hub")
+    assert {path.name for path in Path("whole").iterdir()} == {"backup.json", "journal.db", "journal.db-files"}
+
+
+async def test_a_backup_of_a_running_node_counts_a_file_of_its_newest_record():
+    async with van() as node, jobs_of(node) as jobs:
+        await jobs.insert(Job(File(f"file-sha256-1-{'0' * 64}")))
+        assert "1 referenced file is missing" in await command("backup van.db saved")
+
+
+@pytest.mark.parametrize("code", [errno.EPERM, errno.ENOTSUP])
+async def test_files_are_added_and_restored_where_modes_are_fixed(monkeypatch, code):
+    def refuse(*_arguments, **_options):
+        raise OSError(code, "the modes are fixed")
+
+    for name in ("chmod", "fchmod"):
+        monkeypatch.setattr(os, name, refuse, raising=False)
+    async with van(files="share") as node:
+        await attach(node, "pump")
+    await back_up("van.db", "saved")
+    await restore("saved", "new.db", files="other share")
+    async with van("new.db", files="other share") as node:
+        assert await photos(node) == {b"pump"}

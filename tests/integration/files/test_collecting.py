@@ -1,12 +1,15 @@
 """Unused files go, and no others."""
 
 import json
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import anyio
 import pytest
 
-from tests.integration.files.vans import Job, content, server, stored, van
+from replication.engine.files.file import ids_in
+from replication.engine.files.references import named_by
+from replication.records import File, Records
+from tests.integration.files.vans import Job, attached, content, server, stored, van
 from tests.integration.spaces.hubs import PATIENCE, QUICK, admitted, hub_in, until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
@@ -83,3 +86,61 @@ async def test_what_ends_the_third_step(tmp_path, news):
                 await node.files.add(content(1))
             await upkeep.collector.collect(stable, upkeep.catch_up)
             assert node.files.has(photo) == (news != "none")
+
+
+@dataclass
+class Album:
+    photos: dict[str, File]
+    captions: dict[str, str]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("key", ["{}", "photos/{}.jpg"])
+async def test_only_the_removed_key_of_a_dict_is_no_reference(tmp_path, key):
+    async with van(tmp_path, "van") as (node, _), Records.open(node, tmp_path / "albums") as records:
+        albums, upkeep = await records.collection("albums", Album), node._file_upkeep
+        removed, kept, renamed, captioned = photos = [await node.files.add(content(n)) for n in range(4)]
+        await albums.insert(Album({key.format(each.id): each for each in photos}, {captioned.id: "a pump"}), id="a")
+        async with albums.edit("a") as album:
+            album.photos = {key.format(kept.id): kept, "cover": renamed}
+        await upkeep.catch_up()
+        assert upkeep.stock.unused == {removed.id}
+
+
+@pytest.mark.slow
+async def test_a_tidied_key_does_not_spare_its_file(tmp_path):
+    tidy = replace(QUICK, garbage_bytes=0)
+    async with van(tmp_path, "van", settings=tidy) as (node, _), Records.open(node, tmp_path / "albums") as records:
+        albums, entries = await records.collection("albums", Album), []
+        node.replicator._keys.on_entry = entries.append
+        photos = [await node.files.add(content(n, 10)) for n in range(30)]
+        await albums.insert(Album({each.id: each for each in photos}, {}), id="a")
+        async with albums.edit("a") as album:
+            album.photos.clear()
+        await until(lambda: len(entries) >= 3)
+    inserted, _, tidied = entries[:3]
+    assert len(named_by(inserted)) == 30
+    assert ids_in(tidied.body)
+    assert not named_by(tidied)
+
+
+@pytest.mark.soak(seconds=15)
+async def test_free_files_reaches_an_absent_device_and_spares_unsent_and_later_files(tmp_path):
+    async with hub_in(tmp_path) as hub:
+        [secret] = await admitted(hub, "acme", "van")
+        async with van(tmp_path, "van", hub, secret=secret) as (node, jobs):
+            erased, later = [await attached(node, jobs, name, name.encode()) for name in ("erased", "later")]
+            in_form = await node.files.add(b"in a form")
+            await node.sync()
+            await jobs.delete("erased")
+            await node.sync()
+        await hub.registry.free_files("acme")
+        async with van(tmp_path, "van", hub, secret=secret) as (node, jobs):
+            await until(lambda: erased.id not in stored(tmp_path))
+            await jobs.delete("later")
+            await until(lambda: later.id in node._file_upkeep.collector._steps.second)
+            await node._file_upkeep.look()
+            assert node.files.has(later)
+            assert node.files.has(in_form)
+            assert not node._file_upkeep.collector._steps.hurried
+            assert not any("files" in key for key in await node.replicator.keys().run_collect())

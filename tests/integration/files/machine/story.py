@@ -146,7 +146,7 @@ class Story:
         """End the 30 days on all nodes, and wait until each has noticed it."""
         self._sync()
         folders = map(self._site.files_of, (self._hub, *self._devices))
-        # As in `free_files`: a node that has started without files has no task that could notice it.
+        # A node that has started without files has no task that could notice it.
         markers = [folder / "free-early" for folder in folders if any(folder.glob("file-*"))]
 
         def have_noticed() -> None:

@@ -198,7 +198,7 @@ class Story:
             self._hub.call(commands.missing)  # keeps the space open
             for node in nodes:
                 names = {path.name for path in self._site.files_of(node).iterdir()}
-                left = names - {file.id for file in used} - {"format", "keepers.json", "unused.json"}
+                left = names - {file.id for file in used} - {"format", "keepers.json", "unused.json", "backlog.json"}
                 assert not left, f"{node.name} still has {left}"
 
         eventually(unused_files_are_gone)

@@ -5,39 +5,46 @@ the announcements of other nodes. An announcement only says where to connect: th
 identity. A node that listens on the loopback interface is announced only there. A node that listens on all interfaces
 is announced on all.
 
+Two nodes that can reach each other must be connected within two minutes, whatever happened before. Two habits do that:
+
+* When the addresses or adapters of this machine change, discovery begins again: with new sockets, an empty directory
+  and a new name. So the addresses behind a name never change, and a peer that knows the name need not hear it again.
+* A node asks about once a minute, for changes that no machine can see, such as a switch that starts late.
+
 Requires asyncio, because zeroconf does.
 """
 
+import asyncio
 import logging
+import random
 import secrets
-from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AsyncExitStack, suppress
+from itertools import count
 
 import anyio
 from anyio.abc import TaskStatus
-from zeroconf import IPVersion, ServiceStateChange, Zeroconf
-from zeroconf.asyncio import AsyncServiceBrowser, AsyncServiceInfo, AsyncZeroconf
+from zeroconf import DNSRecord, ServiceInfo
 
-from replication.addresses import joined, parsed
-from replication.complaints import printable
-from replication.connections.adapters import adapters, announcement, nearest
+from calliope.flow.operators.retrying import Backoff
+from calliope.runtime.background_tasks import single_error
+from replication.addresses import is_loopback, parsed
+from replication.connections.adapters import Network, present_network
+from replication.connections.directory import LIFETIME_SECONDS, SERVICE_TYPE, Directory, properties_of
+from replication.connections.multicast import Multicast, announcing
 from replication.errors import ListenError
-from replication.transports.handshake import HANDSHAKE_VERSION
 from replication.transports.listening import resolved
 
-SERVICE_TYPE = "_calliope._tcp.local."
+LOOK_SECONDS = 2.0
+"""How often to look whether the networks of this machine have changed. Each system reports that in another way."""
 
-SERVICES_MAX = 1024
-"""How many services to remember, of any cluster. Further ones are ignored."""
+REPORT_SECONDS = 0.2
+"""The shortest pause between two changes of the dialled addresses, however fast announcements arrive."""
 
-RESOLVE_SECONDS = 2.0
-"""How long to wait for the address of an announced service."""
-
-RESOLVE_TIMES = 3
-"""How often to ask for it: multicast loses packets, and a busy machine answers late."""
-
-TXT_VALUE_BYTES_MAX = 200
-"""UTF-8 bytes of a value in the TXT record. Longer values are cut. RFC 6763 allows 255 with the key."""
+ASKING = Backoff(first_seconds=1.25, longest_seconds=55.0, jitter=0.2)
+"""Pauses between questions. RFC 6762, section 5.2, lets them double up to an hour, and nodes would stay apart for that
+long. So they stop growing below a minute, as in Syncthing and Serf, and two questions fit into two minutes. A question
+lists the services that are known, so usually none answers. Regular announcements are forbidden (section 8.3)."""
 
 _log = logging.getLogger("replication.connections.discovery")
 
@@ -49,9 +56,15 @@ class Discovery:
         cluster: the name of the cluster.
         replica_id: this replica.
         address: where this replica listens ("host:port").
-        on_found: called with each address at which a replica of the cluster listens.
-        on_lost: called with each address that is no longer announced.
+        on_found: called with each address at which a replica of the cluster listens, and again if a node announces
+            itself there anew.
+        on_lost: called with each address that need not be dialled any more.
         interfaces: the IP addresses of the interfaces to use; by default those on which the node listens.
+        connected: returns the ids of the replicas that have a connection with this one.
+        on_change: called when `search_report` has changed.
+
+    Attributes:
+        search_report: what this node has tried, in words, for the case that it has found no peer.
     """
 
     def __init__(
@@ -63,6 +76,8 @@ class Discovery:
         on_lost: Callable[[str], object],
         *,
         interfaces: Sequence[str] | None = None,
+        connected: Callable[[], Iterable[str]] = tuple,
+        on_change: Callable[[], None] = lambda: None,
     ) -> None:
         self._host, self._port = parsed(address)
         self._cluster = cluster
@@ -70,115 +85,137 @@ class Discovery:
         self._on_found = on_found
         self._on_lost = on_lost
         self._interfaces = None if interfaces is None else list(interfaces)
-        self._name = f"{secrets.token_hex(8)}.{SERVICE_TYPE}"
-        self._found: dict[str, str] = {}
-        self._unresolved: Counter[str] = Counter()
-        self._news: deque[tuple[str, ServiceStateChange]] = deque(maxlen=2 * SERVICES_MAX)
-        self._has_news = anyio.Event()
+        self._connected = connected
+        self._on_change = on_change
+        self._reported: dict[str, str] = {}  # each address with the name of its service
+        self._has_news = asyncio.Event()
+        self._has_started = False
+        self.search_report = ""
 
     async def run(self, *, task_status: TaskStatus[None] = anyio.TASK_STATUS_IGNORED) -> None:
         """Announce this replica and receive announcements until cancelled. Then withdraw the announcement.
 
         Raises:
-            ListenError: the host name has no address, or an interface does not support multicast.
+            ListenError: at the start, the host name has no address, or an interface does not support multicast.
         """
         try:
             _, place = await resolved(self._host, self._port)
         except OSError as error:
             raise ListenError(self._host, f"discovery needs an IP address: {error}") from None
-        announced = announcement(str(place[0]), adapters())
-        interfaces = announced.interfaces if self._interfaces is None else self._interfaces
-        try:
-            zeroconf = AsyncZeroconf(interfaces=interfaces, ip_version=_version_of(interfaces))
-        except OSError as error:
-            raise ListenError(", ".join(interfaces), f"multicast is not possible there: {error}") from None
-        browser = AsyncServiceBrowser(zeroconf.zeroconf, SERVICE_TYPE, handlers=[self._heard])
-        try:
-            await zeroconf.async_register_service(self._service(announced.hosts))
-            task_status.started()
-            while True:
-                await self._work_off(zeroconf.zeroconf)
-        finally:
-            with anyio.CancelScope(shield=True):
-                await browser.async_cancel()
-                await zeroconf.async_unregister_all_services()
-                await zeroconf.async_close()
+        failures = 0
+        while True:
+            try:
+                await self._take_part(str(place[0]), task_status)
+                failures = 0
+            except (ListenError, OSError) as error:
+                if not self._has_started:
+                    raise
+                # The network may still be changing, and the node works without discovery.
+                failures += 1
+                _log.log(logging.INFO if failures == 1 else logging.DEBUG, "discovery will try again: %s", error)
+                self._set_search_report(f"this node cannot search the local network: {error}")
+                await anyio.sleep(ASKING.pause_seconds(failures, random.random()))
 
-    def _heard(self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange) -> None:
-        if name != self._name:
-            self._news.append((name, state_change))
-            self._has_news.set()
+    async def _take_part(self, host: str, task_status: TaskStatus[None]) -> None:
+        """Announce, ask and receive on the present networks. Return when they have changed."""
+        network = await self._look(host)
+        service = self._service(network.hosts)
+        directory = Directory(self._cluster, service.name, network.adapters)
 
-    async def _work_off(self, zeroconf: Zeroconf) -> None:
-        await self._has_news.wait()
-        self._has_news = anyio.Event()
-        while self._news:
-            name, change = self._news.popleft()
-            if change is ServiceStateChange.Removed:
-                self._forget(name)
-            elif name in self._found or len(self._found) < SERVICES_MAX:
-                service = AsyncServiceInfo(SERVICE_TYPE, name)
-                if await service.async_request(zeroconf, RESOLVE_SECONDS * 1000):
-                    self._unresolved.pop(name, None)
-                    self._learn(name, self._address_of(service))
-                else:
-                    self._ask_again(name, change)
+        def hear(records: Sequence[DNSRecord], ended: Sequence[DNSRecord]) -> None:
+            # Zeroconf calls this outside of any task, where the functions of anyio may find no event loop.
+            if directory.hear(records, ended, asyncio.get_running_loop().time()):
+                self._has_news.set()
 
-    def _ask_again(self, name: str, change: ServiceStateChange) -> None:
-        """Ask a service that has not answered again later, a few times."""
-        self._unresolved[name] += 1
-        if self._unresolved[name] < RESOLVE_TIMES and len(self._unresolved) <= SERVICES_MAX:
-            self._news.append((name, change))
-        else:
-            del self._unresolved[name]
+        async with AsyncExitStack() as stack:
+            sockets = [
+                await stack.enter_async_context(announcing(service, interfaces, hear))
+                for interfaces in _by_version(network.interfaces)
+            ]
+            _log.info("this replica is announced from %s", ", ".join(network.interfaces) or "no address")
+            self._report(directory, network)
+            if not self._has_started:
+                self._has_started = True
+                task_status.started()
+            with single_error():
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(_keep_asking, directory, sockets)
+                    tasks.start_soon(self._report_news, directory, network)
+                    await self._until_changed(host, network, directory, sockets)
+                    tasks.cancel_scope.cancel()
 
-    def _address_of(self, service: AsyncServiceInfo) -> str | None:
-        """Return where a service listens, or None if it is this replica or belongs to another cluster."""
-        name = service.name
-        told = service.properties
-        if told.get(b"cluster") != _cut(self._cluster) or told.get(b"replica") == _cut(self._replica_id):
-            return None
-        if told.get(b"protocol") != str(HANDSHAKE_VERSION).encode():
-            _log.warning(
-                "a replica of this cluster at %s speaks protocol version %r", printable(name), told.get(b"protocol")
-            )
-            return None
-        hosts = service.parsed_addresses(IPVersion.All)
-        return joined(nearest(hosts, adapters()), service.port) if hosts and service.port else None
+    async def _until_changed(self, host: str, network: Network, directory: Directory, sockets: list[Multicast]) -> None:
+        """Return when the networks have changed. Until then, do what becomes due with time."""
+        while True:
+            await anyio.sleep(LOOK_SECONDS)
+            with suppress(OSError):  # for example too many open files; the present sockets still work
+                if await self._look(host) != network:
+                    return
+            directory.expire(anyio.current_time())
+            self._report(directory, network)
+            if questions := directory.take_follow_ups():
+                for each in sockets:
+                    each.ask(questions)
 
-    def _learn(self, name: str, address: str | None) -> None:
-        if address is None or self._found.get(name) == address:
-            return
-        self._forget(name)
-        if address not in self._found.values():
-            self._on_found(address)
-        self._found[name] = address
+    async def _look(self, host: str) -> Network:
+        # In a thread, because a machine with many containers has hundreds of adapters.
+        return await asyncio.to_thread(present_network, host, self._interfaces)
 
-    def _forget(self, name: str) -> None:
-        address = self._found.pop(name, None)
-        # A restarted node announces the same address under a new name: then it is not lost.
-        if address is not None and address not in self._found.values():
+    async def _report_news(self, directory: Directory, network: Network) -> None:
+        while True:
+            await self._has_news.wait()
+            self._has_news.clear()
+            self._report(directory, network)
+            await anyio.sleep(REPORT_SECONDS)
+
+    def _report(self, directory: Directory, network: Network) -> None:
+        """Tell the node what has changed since the last call."""
+        wanted = directory.addresses(self._connected(), anyio.current_time())
+        for address in self._reported.keys() - wanted.keys():
             self._on_lost(address)
+        for address, name in wanted.items():
+            if self._reported.get(address) != name:
+                self._on_found(address)
+        self._reported = wanted
+        self._set_search_report(f"this node has found no peer: {self._tried(directory, network)}")
 
-    def _service(self, hosts: list[str]) -> AsyncServiceInfo:
-        return AsyncServiceInfo(
+    def _tried(self, directory: Directory, network: Network) -> str:
+        places = ", ".join(network.interfaces)
+        if all(map(is_loopback, network.interfaces)):
+            searched = "searches only this machine" if places else "cannot search"
+            return f"it listens on no network that is up, so it {searched} for the cluster {self._cluster!r}"
+        asked = f"it asks for the cluster {self._cluster!r} by multicast DNS from {places}"
+        if directory.has_strangers:
+            return f"{asked}, and only nodes of other clusters or protocol versions have answered"
+        return f"{asked}, and no node has answered; if one runs, check that UDP port 5353 and multicast are allowed"
+
+    def _set_search_report(self, report: str) -> None:
+        if report != self.search_report:
+            self.search_report = report
+            self._on_change()
+
+    def _service(self, hosts: list[str]) -> ServiceInfo:
+        name = secrets.token_hex(8)
+        return ServiceInfo(
             SERVICE_TYPE,
-            self._name,
+            f"{name}.{SERVICE_TYPE}",
             port=self._port,
             parsed_addresses=hosts,
-            properties={
-                b"cluster": _cut(self._cluster),
-                b"replica": _cut(self._replica_id),
-                b"protocol": str(HANDSHAKE_VERSION).encode(),
-            },
-            server=f"{self._name.partition('.')[0]}.local.",
+            properties=properties_of(self._cluster, self._replica_id),
+            server=f"{name}.local.",
+            other_ttl=LIFETIME_SECONDS,
         )
 
 
-def _version_of(interfaces: Sequence[str]) -> IPVersion:
-    versions = {":" in interface for interface in interfaces}
-    return IPVersion.All if len(versions) == 2 else IPVersion.V6Only if True in versions else IPVersion.V4Only
+async def _keep_asking(directory: Directory, sockets: list[Multicast]) -> None:
+    await anyio.sleep(random.uniform(0.02, 0.12))  # devices that start together must not ask together (section 5.2)
+    for asked in count(1):
+        for each in sockets:
+            each.ask(*directory.question(anyio.current_time()))
+        await anyio.sleep(ASKING.pause_seconds(asked, random.random()))
 
 
-def _cut(value: str) -> bytes:
-    return value.encode()[:TXT_VALUE_BYTES_MAX]
+def _by_version(interfaces: Sequence[str]) -> list[list[str]]:
+    """Return the IPv4 addresses and the IPv6 addresses, without an empty list."""
+    groups = [each for each in interfaces if ":" not in each], [each for each in interfaces if ":" in each]
+    return [group for group in groups if group]

@@ -30,7 +30,7 @@ from calliope.flow.clock import LOOP_CLOCK, Clock
 from calliope.flow.operators.retrying import Backoff
 from calliope.runtime.waking import wait_forever
 from replication.addresses import host_of, is_loopback
-from replication.complaints import Complaints
+from replication.complaints import QUIET_SECONDS, Complaints
 from replication.connections.begun import begun, instance_of
 from replication.errors import ConnectionLostError, PeerError, PeerRefusedError
 from replication.transports.protocol import Connection, Transport, line_of
@@ -128,9 +128,11 @@ class Links:
         self._lives_at: dict[str, str] = {}
         self._configured = set(addresses := tuple(addresses))
         self._sought: dict[str, set[str]] = {}  # the members that are accepted at each address
+        self._wanted: dict[str, set[str]] = {}  # those of the last `seek`, also at addresses that are dialled anyway
         self._failures: dict[str, Exception] = {}  # of the last attempt at each address
         self._pauses: dict[str, _Pause] = {}
         self._hurried_at = -inf
+        self._said_at = -inf  # when a discovered address was last logged as silent
         self._dropped: set[str] = set()
         self.is_resting = False
         self._dialled: dict[str, anyio.CancelScope] = {address: anyio.CancelScope() for address in addresses}
@@ -174,13 +176,31 @@ class Links:
             self._group.start_soon(self._dial, address, scope)
         return True
 
+    def add_discovered(self, address: str) -> None:
+        """Dial an address now, because a node has just announced itself there.
+
+        What was known of the address is outdated. It may have passed to another device, which must not wait for the
+        pause after a refusal. And the connection with its replica may be dead, without having timed out yet.
+        """
+        if address not in self._configured:
+            self._stop_dialling(address)
+            self.add(address)
+        elif address in self._pauses:
+            self._pauses[address].scope.cancel()
+
     def discard(self, address: str) -> None:
         """Stop dialling an address that was discovered. A configured address stays, even if its announcement ends.
 
-        An existing connection with the replica there is kept.
+        An existing connection with the replica there is kept, and a silent member is still sought there.
         """
         if address in self._configured:
             return
+        if address in self._wanted and address in self._dialled and address not in self._dropped:
+            self._sought[address] = self._wanted[address]
+        else:
+            self._stop_dialling(address)
+
+    def _stop_dialling(self, address: str) -> None:
         self._sought.pop(address, None)
         scope = self._dialled.pop(address, None)
         self._lives_at.pop(address, None)
@@ -236,6 +256,7 @@ class Links:
         for address, replica_id in members:
             if address not in self._dropped and self._is_reachable(address):
                 wanted.setdefault(address, set()).add(replica_id)
+        self._wanted = wanted
         for address in self._sought.keys() - wanted.keys():
             self.discard(address)
         for address, replica_ids in wanted.items():
@@ -324,14 +345,14 @@ class Links:
     async def _dial(self, address: str, scope: anyio.CancelScope) -> None:
         with scope:
             failures, is_hurried = 0, False
-            said_at = logging.INFO
+            is_said = False
             while True:
                 await self._is_needed(address)
                 began_at = self._clock.now()
                 backoff = self._dialling
                 try:
                     connection = await self._transport.connect(address)
-                    said_at = logging.INFO
+                    is_said = False
                     failures = 0 if is_hurried else failures  # a hub that hangs up gives its reason at the next attempt
                     self._failures.pop(address, None)
                     await self._use(address, connection)
@@ -346,8 +367,9 @@ class Links:
                         self._failures[address] = error
                 except ConnectionLostError as error:
                     self._failures[address] = error
-                    _log.log(said_at, "%s; retrying until a replica answers", error)
-                    said_at = logging.DEBUG  # say it once until a replica has answered
+                    level = logging.INFO if not is_said and self._may_say(address) else logging.DEBUG
+                    _log.log(level, "%s; retrying until a replica answers", error)
+                    is_said = True  # say it once until a replica has answered
                 except ValueError as error:
                     self._complaints.add(address, str(error))
                     self._failures[address] = error
@@ -360,6 +382,15 @@ class Links:
             if address not in self._configured:
                 self._lives_at.pop(address, None)
                 self._failures.pop(address, None)
+
+    def _may_say(self, address: str) -> bool:
+        """Return whether to log that an address is silent, and note it. Any device can announce ever new addresses."""
+        if address in self._configured or address in self._sought:
+            return True
+        if self._clock.now() - self._said_at < QUIET_SECONDS:
+            return False
+        self._said_at = self._clock.now()
+        return True
 
     async def _pause(self, address: str, dialled_at: float, seconds: float) -> bool:
         """Wait before the next attempt, and return whether `dial_now` has cut that short. A short pause remains."""

@@ -198,7 +198,8 @@ class Directory:
             elif parts and isinstance(record, DNSService) and record.port and _is_valid(record.server.lower()):
                 parts.server, parts.port = record.server.lower(), record.port
         for parts in self._incomplete.values():
-            parts.hosts.update(hosts_of.get(parts.server, [])[: HEARD_HOSTS_MAX - len(parts.hosts)])
+            if parts.server in hosts_of:
+                parts.hosts.update(hosts_of[parts.server][: HEARD_HOSTS_MAX - len(parts.hosts)])
 
     def _learn(self, name: str, parts: _Parts, now: float) -> None:
         told = ServiceInfo(SERVICE_TYPE, self._own_name, properties=parts.text or b"").properties

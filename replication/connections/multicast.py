@@ -17,6 +17,7 @@ from zeroconf import (
     DNSRecord,
     IPVersion,
     NamePartTooLongException,
+    NotRunningException,
     RecordUpdate,
     RecordUpdateListener,
     ServiceInfo,
@@ -108,11 +109,7 @@ async def announcing(service: ServiceInfo, interfaces: Sequence[str], hear: Hear
         raise ListenError(", ".join(interfaces), f"multicast is not possible there: {error}") from None
     try:
         multicast.async_add_listener(Listener(multicast, hear), None)
-        # The name is random, so no other device has it, and RFC 6762, section 8.1, lets us skip the probes. Each probe
-        # would make all nodes answer, and any device could end this node by claiming the name.
-        announcements = asyncio.ensure_future(
-            await multicast.async_register_service(service, cooperating_responders=True)
-        )
+        announcements = await _register(multicast, service, interfaces)
         try:
             yield multicast
         finally:
@@ -120,3 +117,13 @@ async def announcing(service: ServiceInfo, interfaces: Sequence[str], hear: Hear
     finally:
         with anyio.CancelScope(shield=True):
             await AsyncZeroconf(zc=multicast).async_close()  # it says goodbye first
+
+
+async def _register(multicast: Multicast, service: ServiceInfo, interfaces: Sequence[str]) -> asyncio.Future[None]:
+    """Answer questions for a service from now on. Return the task that sends its first announcements."""
+    try:
+        # The name is random, so no other device has it, and RFC 6762, section 8.1, lets us skip the probes. Each probe
+        # would make all nodes answer, and any device could end this node by claiming the name.
+        return asyncio.ensure_future(await multicast.async_register_service(service, cooperating_responders=True))
+    except NotRunningException:  # zeroconf waits nine seconds, and a laptop may fall asleep just then
+        raise ListenError(", ".join(interfaces), "the sockets for multicast were not ready in time") from None

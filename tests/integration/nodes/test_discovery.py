@@ -2,12 +2,11 @@
 
 import subprocess
 import sys
-from typing import ClassVar
 
 import anyio
+import ifaddr
 import pytest
-from zeroconf import Zeroconf
-from zeroconf.asyncio import AsyncServiceInfo
+from zeroconf import NotRunningException, Zeroconf
 
 from replication.connections import discovery
 from replication.connections.discovery import Discovery
@@ -91,23 +90,31 @@ async def test_nodes_with_a_host_name_or_an_ipv6_address_find_each_other(free_cl
     assert (heard.found, others.found) == (["[::1]:7402"], ["127.0.0.1:7401"])
 
 
-class Hesitant(AsyncServiceInfo):
-    """A replica that is announced, but that says its address only when it is asked again."""
+@pytest.mark.parametrize(
+    ("method", "error", "words"),
+    [
+        ("__init__", OSError("too many open files"), "too many open files"),
+        ("async_register_service", NotRunningException(), "not ready in time"),
+    ],
+)
+async def test_discovery_begins_again_after_its_sockets_could_not_be_opened(
+    free_cluster, monkeypatch, method, error, words
+):
+    def refuse(*_, **__):
+        raise error
 
-    asked: ClassVar[set[str]] = set()
-
-    async def async_request(self, zc: Zeroconf, timeout: float, *more: object, **options: object) -> bool:
-        found = await super().async_request(zc, timeout)
-        is_new = self.name not in self.asked
-        self.asked.add(self.name)
-        return found and not is_new
-
-
-async def test_a_replica_that_was_announced_without_an_address_is_asked_again(free_cluster, monkeypatch):
-    monkeypatch.setattr(discovery, "AsyncServiceInfo", Hesitant)
     heard, others = Heard(), Heard()
+    here = Discovery(
+        free_cluster, "berlin", "127.0.0.1:7401", heard.add, heard.remove, on_change=lambda: heard.changed.set()
+    )
+    monkeypatch.setattr(discovery, "LOOK_SECONDS", 0.01)
     async with anyio.create_task_group() as group:
-        await group.start(Discovery(free_cluster, "berlin", "127.0.0.1:7401", heard.add, heard.remove).run)
+        await group.start(here.run)
+        with monkeypatch.context() as broken:
+            broken.setattr(Zeroconf, method, refuse)
+            replaced = ifaddr.Adapter("lo", "lo", [ifaddr.IP("127.0.0.1", 8, "lo")], index=99)
+            broken.setattr(ifaddr, "get_adapters", lambda: [replaced])
+            await heard.until(lambda: words in here.search_report)
         await group.start(Discovery(free_cluster, "paris", "127.0.0.1:7402", others.add, others.remove).run)
         await heard.until(lambda: heard.found)
         group.cancel_scope.cancel()

@@ -214,6 +214,43 @@ async def test_an_address_that_is_discarded_is_dialled_no_more_but_its_connectio
         assert a.connected == ["b"]
 
 
+@pytest.mark.parametrize("is_sought_first", [False, True])
+async def test_a_silent_member_is_still_sought_after_its_announcement_has_expired(network, clock, is_sought_first):
+    a, b = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B")
+    steps = [lambda: b.links.add_discovered("A"), lambda: b.links.seek([("A", "a")])]
+    async with running(clock, b):
+        for step in reversed(steps) if is_sought_first else steps:
+            step()
+        b.links.discard("A")
+        async with running(clock, a):
+            await clock.advance(2)
+            assert b.connected == ["a"]
+        b.links.seek([])
+        assert b.links.addresses == ()
+
+
+async def test_an_address_that_is_announced_anew_is_dialled_although_its_last_replica_is_connected(network, clock):
+    a, b, c = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B"), Peer(network, clock, "c", "C")
+    async with running(clock, a, b, c):
+        a.links.add_discovered("B")
+        await clock.advance(0)
+        connect = a.transport.connect
+        a.transport.connect = lambda address: connect("C")  # the address passes to another device
+        a.links.add_discovered("B")
+        await clock.advance(0)
+        assert a.connected == ["b", "c"]
+
+
+async def test_ever_new_discovered_addresses_that_do_not_answer_log_one_line_a_minute(network, clock, caplog):
+    caplog.set_level(logging.INFO)
+    a = Peer(network, clock, "a", "A")
+    async with running(clock, a):
+        for number in range(10):
+            a.links.add_discovered(f"nowhere-{number}")
+            await clock.advance(0)
+    assert len(caplog.messages) == 1
+
+
 async def test_an_address_that_was_given_from_the_start_is_not_discarded(network, clock):
     b = Peer(network, clock, "b", "B", "A")
     async with running(clock, b):

@@ -20,7 +20,15 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 from math import inf
 
-from zeroconf import DNSAddress, DNSPointer, DNSQuestion, DNSRecord, DNSService, DNSText, ServiceInfo
+from zeroconf import (  # type: ignore[attr-defined]  # its `__all__` lacks the classes of records
+    DNSAddress,
+    DNSPointer,
+    DNSQuestion,
+    DNSRecord,
+    DNSService,
+    DNSText,
+    ServiceInfo,
+)
 
 from calliope.runtime.recent import Recent
 from replication.addresses import joined
@@ -143,7 +151,7 @@ class Directory:
             now: the time.
         """
         reached = {_cut(replica_id) for replica_id in connected}
-        wanted = {}
+        wanted: dict[str, str] = {}
         for name, peer in sorted(self._peers.items(), key=lambda item: item[1].found_at):
             # The farther addresses are a last resort: most lead nowhere, and a TLS certificate may not name them.
             needs_farther = peer.replica not in reached and now - peer.found_at >= FARTHER_AFTER_SECONDS

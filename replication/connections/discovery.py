@@ -24,7 +24,7 @@ from itertools import count
 
 import anyio
 from anyio.abc import TaskStatus
-from zeroconf import DNSRecord, ServiceInfo
+from zeroconf import DNSRecord, ServiceInfo  # type: ignore[attr-defined]  # its `__all__` lacks the classes of records
 
 from calliope.flow.operators.retrying import Backoff
 from calliope.runtime.background_tasks import single_error

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import anyio
-from zeroconf import (
+from zeroconf import (  # type: ignore[attr-defined]  # its `__all__` lacks the classes of records
     DNSOutgoing,
     DNSPointer,
     DNSQuestion,

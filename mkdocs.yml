@@ -129,6 +129,7 @@ nav:
       - replicas/sync-state.md
       - replicas/mirrors.md
       - replicas/members.md
+      - replicas/without-a-server.md
       - replicas/proxies.md
       - replicas/repeating-changes.md
       - replicas/archiving.md

@@ -25,6 +25,7 @@ from typing import Any
 
 from calliope import Journal
 from calliope.stores.nats import NatsStore
+from tests.switchboard import Switchboard, switchboard
 
 PATIENCE_SECONDS = 120.0
 """How long a server may take to start before it counts as stuck."""
@@ -51,7 +52,7 @@ def server() -> Iterator[str]:
 
 @contextmanager
 def own_server(
-    *, users: Mapping[str, str] | None = None, jetstream: str | None = "", more: str = ""
+    *, users: Mapping[str, str] | None = None, jetstream: str | None = "", more: str = "", name: str = "server"
 ) -> Iterator["OwnServer"]:
     """Yield a new server that the test may disrupt.
 
@@ -59,38 +60,42 @@ def own_server(
         users: passwords by name; the URL has the first user's credentials. None: any client may connect.
         jetstream: more lines of its configuration, as in `max_file_store: 1MB`; None: it has no JetStream.
         more: further lines of the server's configuration.
+        name: its name, which must differ from those of the servers that it connects to.
     """
 
     def prepare(folder: Path) -> list[OwnServer]:
         port, monitoring = _ports(2)
-        return [
-            OwnServer(folder / "server", port, monitoring, users or {}, _jetstream(folder / "server", jetstream) + more)
-        ]
+        return [OwnServer(folder / name, port, monitoring, users or {}, _jetstream(folder / name, jetstream) + more)]
 
     with _running(prepare) as (running,):
         yield running
 
 
 @contextmanager
-def own_cluster(size: int = 3) -> Iterator["OwnCluster"]:
-    """Yield a new cluster of servers that has elected a leader."""
+def own_cluster(size: int = 3, *, may_be_cut: bool = False) -> Iterator["OwnCluster"]:
+    """Yield a new cluster of servers that has elected a leader. With `may_be_cut`, its routes pass through proxies."""
+    proxies: list[Switchboard] = []
 
     def prepare(folder: Path) -> list[OwnServer]:
         ports = _ports(3 * size)
-        routes = ports[2 * size :]
+        routes = [f"127.0.0.1:{port}" for port in ports[2 * size :]]
+        for proxy, route in zip(proxies, routes, strict=False):
+            proxy.target = route
+        dialled = [proxy.address for proxy in proxies] or routes
         return [
             OwnServer(
                 folder / f"server-{number}",
                 ports[number],
                 ports[size + number],
                 {},
-                _jetstream(folder / f"server-{number}", "") + _cluster(routes[number], routes),
+                _jetstream(folder / f"server-{number}", "") + _cluster(routes[number], dialled[number], dialled),
             )
             for number in range(size)
         ]
 
-    with _running(prepare) as servers:
-        cluster = OwnCluster(servers)
+    with ExitStack() as stack:
+        proxies += [stack.enter_context(switchboard("127.0.0.1:0")) for _ in range(size if may_be_cut else 0)]
+        cluster = OwnCluster(stack.enter_context(_running(prepare)), proxies)
         cluster.wait_until_led()
         yield cluster
 
@@ -241,9 +246,16 @@ class OwnCluster:
         url: a URL that lists all servers.
     """
 
-    def __init__(self, servers: Sequence[OwnServer]) -> None:
+    def __init__(self, servers: Sequence[OwnServer], proxies: Sequence[Switchboard] = ()) -> None:
         self.servers = servers
+        self._proxies = proxies
         self.url = f"nats://{','.join(server.address for server in servers)}"
+
+    def cut_off(self, *servers: OwnServer) -> None:
+        """Hold back the routes of these servers, and mend all others. Their clients still reach them."""
+        assert self._proxies, "the cluster needs may_be_cut=True"
+        for proxy in self._proxies:
+            proxy.held_servers = {server.name for server in servers}
 
     def wait_until_led(self) -> None:
         """Wait until all servers are up to date and know their leader."""
@@ -338,9 +350,9 @@ def _jetstream(folder: Path, lines: str | None) -> str:
     return "" if lines is None else f'jetstream {{\nstore_dir: "{folder / "data"}"\n{lines}\n}}\n'
 
 
-def _cluster(port: int, routes: Sequence[int]) -> str:
-    others = ", ".join(f'"nats://127.0.0.1:{route}"' for route in routes if route != port)
-    return f"cluster {{\nname: test\nlisten: 127.0.0.1:{port}\nroutes: [{others}]\n}}\n"
+def _cluster(listens: str, advertised: str, routes: Sequence[str]) -> str:
+    others = ", ".join(f'"nats://{route}"' for route in routes if route != advertised)
+    return f"cluster {{\nname: test\nlisten: {listens}\nadvertise: {advertised}\nroutes: [{others}]\n}}\n"
 
 
 def _ports(count: int) -> list[int]:

@@ -15,7 +15,7 @@ class Pauses:
     """
 
     def __init__(self, seconds: float) -> None:
-        self._began_at = time.monotonic()
+        self._began_at = self._progress_at = time.monotonic()
         self._seconds = seconds
         self._give_up_at = self._began_at + seconds
         self._pauses = iter(RETRY_SECONDS)
@@ -31,13 +31,19 @@ class Pauses:
         return time.monotonic() - self._began_at
 
     @property
+    def stalled(self) -> float:
+        """The number of seconds since the last progress."""
+        return time.monotonic() - self._progress_at
+
+    @property
     def left(self) -> float:
         """The number of seconds that are left."""
         return max(0.0, self._give_up_at - time.monotonic())
 
     def extend(self) -> None:
         """Restart the time, because there was progress."""
-        self._give_up_at = time.monotonic() + self._seconds
+        self._progress_at = time.monotonic()
+        self._give_up_at = self._progress_at + self._seconds
 
     def next_seconds(self) -> float:
         """Return the length of the next pause: longer each time, but not beyond the time that is left."""

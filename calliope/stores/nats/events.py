@@ -36,8 +36,8 @@ class NatsEvents(NatsLog):
         has_removals: whether the journal had the format with removals in the server's latest report.
     """
 
-    def __init__(self, notes: NatsLog, replicas: int, subjects: NatsSubjects) -> None:
-        super().__init__(notes.connection, notes.connection.address.name, replicas, subjects.events)
+    def __init__(self, notes: NatsLog, subjects: NatsSubjects) -> None:
+        super().__init__(notes.connection, notes.connection.address.name, subjects.events)
         publisher = Publisher(self.connection)
         self.removed = RemovedMessages(publisher, notes, subjects)
         self.starts = RemovedStarts(publisher, self, notes, subjects)
@@ -47,6 +47,12 @@ class NatsEvents(NatsLog):
     async def info(self, subject: str | None = None) -> StreamInfo:
         """Return what the leader reports, and remember the format."""
         info = await super().info(subject)
+        self.has_removals = has_removals(info.config)
+        return info
+
+    async def info_reaching(self, sequence: int) -> StreamInfo:
+        """Return what a leader with a majority reports, and remember the format."""
+        info = await super().info_reaching(sequence)
         self.has_removals = has_removals(info.config)
         return info
 

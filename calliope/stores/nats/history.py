@@ -95,9 +95,10 @@ class NatsHistory:
         Args:
             known: the last message that readers know.
         """
-        number, info = 0, await self._events.info()
+        highest = max(known, self._noted.sequence)
+        number, info = 0, await self._events.info_reaching(highest)
         while number != self._events.connection.number:  # otherwise the answer may be from before a restart
-            number, info = self._events.connection.number, await self._events.info()
+            number, info = self._events.connection.number, await self._events.info_reaching(highest)
         state, source, stayed = info.state, (number, info.cluster.leader), None
         last = min(known, state.last_seq)
         if not await holds(self._events, state, self._noted):

@@ -25,7 +25,7 @@ from calliope.errors import CorruptJournalError, StorageError
 from calliope.stores.nats.client.connection import NatsConnection
 from calliope.stores.nats.client.errors import MESSAGE_NOT_FOUND, ServerError, refusal
 from calliope.stores.nats.message import Message
-from calliope.stores.nats.stream_info import StreamInfo, asked_of_jetstream, stream_info
+from calliope.stores.nats.stream_info import StreamInfo, asked_of_jetstream, stream_info, stream_info_reaching
 from calliope.stores.retry import Pauses
 from crdts.old_paths import names_moved
 
@@ -39,7 +39,8 @@ ANSWER_BYTES_MAX = 4 * 1024 * 1024
 """The approximate maximum size of one answer."""
 
 ATTEMPTS = 4
-"""How often to ask for a message that the leader counts, because the next one may just have replaced it."""
+"""How often to ask for a message that the leader counts. The next one may just have replaced it, or a former leader
+may have answered first."""
 
 FROM_LEADER_MAX = 64
 """How many messages to request from the leader, one by one, after an answer from a mirror."""
@@ -113,29 +114,35 @@ class NatsLog:
     Args:
         connection: the connection to the servers.
         stream: the stream's name.
-        replicas: the number of servers with a copy.
         everything: the filter that matches all its messages.
 
     Attributes:
         connection: the connection to the servers.
         stream: the stream's name.
         everything: the filter that matches all its messages.
-        is_replicated: whether several servers have a copy.
         confirm: raises an error if the stream has lost messages. It is awaited before anything is accepted as the end.
     """
 
-    def __init__(self, connection: NatsConnection, stream: str, replicas: int, everything: str) -> None:
+    def __init__(self, connection: NatsConnection, stream: str, everything: str) -> None:
         self.connection = connection
         self.stream = stream
         self.everything = everything
-        self.is_replicated = replicas > 1
         self.confirm: Callable[[], Awaitable[None]] = _nothing_to_confirm
         self._get = f"$JS.API.STREAM.MSG.GET.{stream}"
         self._direct_get = f"$JS.API.DIRECT.GET.{stream}"
 
+    @property
+    def is_replicated(self) -> bool:
+        """Whether several servers may have a copy. In a cluster, an operator can add copies at any time."""
+        return self.connection.is_to_cluster
+
     async def info(self, subject: str | None = None) -> StreamInfo:
         """Return what the leader reports about the stream, and about the subjects that match a filter."""
         return await stream_info(self.connection, self.stream, subject)
+
+    async def info_reaching(self, sequence: int) -> StreamInfo:
+        """Return what `info` does. Use this to decide whether the messages up to a sequence number were lost."""
+        return await stream_info_reaching(self.connection, self.stream, sequence)
 
     async def purge(self, subject: str, *, before: int = 0, doing: str) -> None:
         """Delete the messages that match a filter: all, or those before a sequence number. `doing` is for the error."""
@@ -249,12 +256,13 @@ class NatsLog:
     async def _following(self, subject: str, sequence: int, *, is_end: bool) -> Raw | None:
         """Return the leader's next message after a direct get found no more; None if this is the end."""
         await self.confirm()
-        if is_end or not await self._goes_on(subject, sequence):
-            return None
-        raw = await self._of_leader({"seq": max(sequence, 1), "next_by_subj": subject})
-        if raw is None:
-            raise self._damage(sequence)
-        return raw
+        for _ in range(ATTEMPTS):
+            if is_end or not await self._goes_on(subject, sequence):
+                return None
+            raw = await self._of_leader({"seq": max(sequence, 1), "next_by_subj": subject})
+            if raw is not None:
+                return raw
+        raise self._damage(sequence)
 
     async def _first_missing(self, found: list[Raw], subject: str, sequence: int) -> int | None:
         """Return the first known gap among the found messages, or None. Subclasses may know which ones must exist."""
@@ -293,7 +301,7 @@ class NatsLog:
                 return None
             if not error.may_be_asked_again or pauses.over:
                 raise refusal(error, self.connection.address.shown, doing="to read")
-            await pauses.pause()
+            await self.connection.pause_for_leader(pauses)
 
     async def _read(self, subject: str, sequence: int, limit: int) -> "_Answer":
         return await self._answered(

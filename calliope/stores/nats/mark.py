@@ -33,16 +33,11 @@ from calliope.stores.nats.client.thread_calls import NatsThread
 from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.stream_info import StreamState
 from calliope.stores.nats.subjects import NatsSubjects
-from calliope.stores.retry import Pauses
 
 _logger = logging.getLogger(__name__)
 
 MARK_SECONDS = 0.2
 """How soon after an acknowledgement the note is written."""
-
-BEHIND_SECONDS = 12.0
-"""How long a server of a cluster may report too few messages before it is believed. A disconnected leader steps down
-within this time."""
 
 CLOSING_SECONDS = 2.0
 """How long the last note may take when the journal is closed."""
@@ -209,23 +204,16 @@ class NatsMark:
             raise copy(self._losses[stream])
 
     async def _found(self) -> tuple[dict[str, CorruptJournalError], bool, dict[str, Place] | None]:
-        """Return the loss of each stream with a loss, whether only the witness shows one, and the note if none does.
-
-        A server of a cluster that reports too little is asked again.
-        """
-        pauses = Pauses(BEHIND_SECONDS if self._notes.is_replicated else 0.0)
-        while True:
-            noted = await self._noted(self._subjects.mark)
-            losses = {log.stream: loss for log in self._logs if (loss := await self._loss(log, noted)) is not None}
-            self.noted_commits = place.sequence if (place := noted.get(self._logs[1].stream)) else None
-            is_witnessed = any(await self._witnessed())
-            if not (losses or is_witnessed):
-                return losses, False, noted
-            if pauses.over:
-                if not is_witnessed:  # its writer kept no witness, or ended between the two notes
-                    await self._connection.publish_unrepeated(self._subjects.witness, _encode(noted))
-                return losses, is_witnessed and not losses, None
-            await pauses.pause()
+        """Return the loss of each stream with a loss, whether only the witness shows one, and the note if none does."""
+        noted = await self._noted(self._subjects.mark)
+        losses = {log.stream: loss for log in self._logs if (loss := await self._loss(log, noted)) is not None}
+        self.noted_commits = place.sequence if (place := noted.get(self._logs[1].stream)) else None
+        is_witnessed = any(await self._witnessed())
+        if not (losses or is_witnessed):
+            return losses, False, noted
+        if not is_witnessed:  # its writer kept no witness, or ended between the two notes
+            await self._connection.publish_unrepeated(self._subjects.witness, _encode(noted))
+        return losses, is_witnessed and not losses, None
 
     async def _warn_of_late_losses(self, noted: dict[str, Place]) -> None:
         events = self._logs[0]
@@ -273,7 +261,8 @@ class NatsMark:
         return {}
 
     async def _loss(self, log: NatsLog, noted: dict[str, Place]) -> CorruptJournalError | None:
-        state, place = (await log.info()).state, noted.get(log.stream, Place())
+        place = noted.get(log.stream, Place())
+        state = (await log.info_reaching(place.sequence)).state
         if await holds(log, state, place):
             return None
         now = f"number {state.last_seq}, stored at {state.last_ts}" if state.last_seq else "gone"
@@ -299,7 +288,8 @@ class NatsMark:
 
     async def _warn_of_fewer_notes(self, number: int) -> None:
         """A restore ends no connection, and the next note would hide it from all later ones."""
-        (before, last), state = self._last_notes, (await self._notes.info()).state
+        before, last = self._last_notes
+        state = (await self._notes.info_reaching(last.sequence)).state
         self._last_notes = number, end_of(state)
         if before == number and not await holds(self._notes, state, last):
             _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, "its backup")

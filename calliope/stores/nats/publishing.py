@@ -132,7 +132,7 @@ class Publisher:
                     return None
                 if not answer.error.may_be_asked_again or pauses.over:
                     raise refusal(answer.error, shown, doing="to write")
-                await pauses.pause()
+                await self.connection.pause_for_leader(pauses)
         finally:
             self._window.leave(len(messages), size)
 

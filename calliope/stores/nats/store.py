@@ -19,10 +19,7 @@ JetStream stream, and each event stream is one subject of it:
 nats-py supports only asyncio, so a separate thread runs an asyncio loop. Calls are passed to it in groups
 (`thread_calls.py`).
 
-A user that only uses the journal NAME needs permission to publish to `calliope.NAME.>`, `$JS.API.STREAM.INFO.*`,
-`$JS.API.STREAM.MSG.GET.*`, `$JS.API.DIRECT.GET.*`, `$JS.API.STREAM.PURGE.NAME_notes` and, for a node,
-`$JS.API.STREAM.PURGE.NAME_log`; and to subscribe to `_INBOX.>` and `calliope.NAME.new`. Removing events also needs
-`$JS.API.STREAM.PURGE.NAME` and `$JS.API.STREAM.UPDATE.NAME`, and for a node `$JS.API.STREAM.MSG.DELETE.NAME_log`.
+`docs/reference/details/nats.md` lists the permissions that a user needs.
 """
 
 import os
@@ -404,10 +401,10 @@ async def _connected(address: NatsAddress) -> tuple[NatsConnection, _Opened]:
     connection, subjects = NatsConnection(address), NatsSubjects(address.name)
     try:
         await connection.open()
-        journal_id, replicas = await create_or_check(connection, subjects)
-        notes = NatsLog(connection, notes_of(address.name), replicas, subjects.notes)
-        events = NatsEvents(notes, replicas, subjects)
-        log = NatsLog(connection, log_of(address.name), replicas, subjects.log)
+        journal_id = await create_or_check(connection, subjects)
+        notes = NatsLog(connection, notes_of(address.name), subjects.notes)
+        events = NatsEvents(notes, subjects)
+        log = NatsLog(connection, log_of(address.name), subjects.log)
         sequence, position = await events.end()
         return connection, _Opened(journal_id, events, notes, log, sequence, position)
     except BaseException as error:

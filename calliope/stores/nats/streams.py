@@ -5,20 +5,23 @@
                   each subject is kept
     NAME_log      the commits of the replica's log; old operations and archived events are removed from it
 
-All streams are stored in files. The URL sets the number of replicas when the journal is created. The metadata of a
-stream (ADR-33) contains the format of its messages and the journal's id. A stream without this metadata belongs to
-another program.
+All streams are stored in files. The URL sets the number of replicas and the size limit when the journal is created. The
+metadata of a stream (ADR-33) contains the format of its messages and the journal's id. A stream without this metadata
+belongs to another program.
 
 The servers determine what an acknowledgement is worth: a majority of the replicas has written the message to its file,
 but syncs it to disk only every two minutes, unless their configuration sets `sync_interval` to `always`. A client
 cannot see that setting; `docs/stores/nats.md` says what can be lost.
 """
 
+import asyncio
+import logging
 import secrets
 from collections.abc import Callable
 from typing import Any
 
 import msgspec
+from nats.aio.msg import Msg
 
 from calliope.errors import JournalFormatError
 from calliope.stores.nats.client.connection import NatsConnection
@@ -30,7 +33,15 @@ from calliope.stores.nats.client.errors import (
     ServerError,
     refusal,
 )
-from calliope.stores.nats.stream_info import StreamConfig, StreamInfo, asked_of_jetstream, decode_info, stream_info
+from calliope.stores.nats.stream_info import (
+    Cluster,
+    StreamConfig,
+    StreamInfo,
+    asked_of_jetstream,
+    decode_info,
+    described_by_leader,
+    stream_info,
+)
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.retry import Pauses
 
@@ -54,6 +65,13 @@ _JOURNAL = "calliope.journal"
 _FORMER_JOURNAL = "calliope.former_journal"
 _CONTENT = "calliope.content"
 
+_FEWER_REPLICAS = (
+    "%s asks for %d replicas, but its stream %r has %d, because the number counts only when a journal is created. To"
+    " raise it, run: nats stream edit %s --replicas=%d"
+)
+
+_logger = logging.getLogger(__name__)
+
 
 def notes_of(name: str) -> str:
     """Return the name of the stream that contains everything except the events."""
@@ -65,12 +83,12 @@ def log_of(name: str) -> str:
     return f"{name}_log"
 
 
-async def create_or_check(connection: NatsConnection, subjects: NatsSubjects) -> tuple[str, int]:
-    """Create the journal if it does not exist; return its id and its number of replicas.
+async def create_or_check(connection: NatsConnection, subjects: NatsSubjects) -> str:
+    """Create the journal if it does not exist; return its id.
 
     Raises:
         JournalFormatError: a stream with the name is not part of a journal, or of a newer one, or there is no
-            JetStream.
+            JetStream, or another stream receives the journal's subjects.
         StorageError: the journal cannot be created; the error says why.
     """
     name = connection.address.name
@@ -85,7 +103,12 @@ async def create_or_check(connection: NatsConnection, subjects: NatsSubjects) ->
                 f"{connection.address.shown}: the stream {beside!r} belongs to journal"
                 f" {found.metadata[_JOURNAL]}, not to {journal_id}"
             )
-    return journal_id, events.num_replicas
+    wanted = connection.address.replicas
+    for stream, found in ((name, events), (notes_of(name), notes), (log_of(name), log)):
+        if found.num_replicas < wanted:
+            shown = connection.address.shown
+            _logger.warning(_FEWER_REPLICAS, shown, wanted, stream, found.num_replicas, stream, wanted)
+    return journal_id
 
 
 async def is_there(connection: NatsConnection) -> bool:
@@ -110,6 +133,7 @@ class _Configured(msgspec.Struct):
 
     error: ServerError | None = None
     config: dict[str, Any] = {}
+    cluster: Cluster = msgspec.field(default_factory=Cluster)
 
 
 async def raise_format(connection: NatsConnection, name: str, form: int) -> None:
@@ -140,7 +164,7 @@ async def _change_metadata(
 ) -> dict[str, str]:
     """Change the metadata of a stream and keep all its settings; return the new metadata."""
     decode = msgspec.json.Decoder(_Configured).decode
-    answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.INFO.{name}", {}, decode)
+    answer = await described_by_leader(connection, name, {}, decode)  # an old configuration would undo changes
     old: dict[str, str] = answer.config.get("metadata", {})
     if answer.error is None and (new := old | changes(old)) != old:
         config = answer.config | {"metadata": new}
@@ -151,14 +175,21 @@ async def _change_metadata(
 
 
 async def _check_jetstream(connection: NatsConnection, name: str) -> None:
+    """Move to a server that has JetStream, or reaches it. A server turns its own off when its disk fails."""
+    for _ in connection.address.servers:
+        if await _may_have_jetstream(connection, name):
+            return
+        await connection.leave_server()
+    raise JournalFormatError(f"{connection.address.shown} has no JetStream, so it cannot store a journal")
+
+
+async def _may_have_jetstream(connection: NatsConnection, name: str) -> bool:
     seconds = min(NO_JETSTREAM_SECONDS, connection.address.timeout_seconds)
     try:
         await connection.ask((f"$JS.API.STREAM.INFO.{name}", b"{}", None), pauses=Pauses(seconds))
     except NoAnswerError as error:
-        if error.nobody_listens:
-            raise JournalFormatError(
-                f"{connection.address.shown} has no JetStream, so it cannot store a journal"
-            ) from error
+        return not error.nobody_listens
+    return True
 
 
 def _events_config(subjects: NatsSubjects) -> dict[str, Any]:
@@ -174,6 +205,14 @@ async def _created(
 ) -> StreamConfig:
     """Return the configuration of a stream. A missing stream is created."""
     found = await _info(connection, name)
+    if found is None and content == "events" and await _are_subjects_taken(connection, name):
+        # Another process may just have created this very journal.
+        found = await _created_by_another_process(connection, name, NO_JETSTREAM_SECONDS)
+        if found is None:
+            raise JournalFormatError(
+                f"{connection.address.shown}: another stream already receives the subjects calliope.{name}.>, perhaps"
+                " a journal in another JetStream domain; nothing was created. Choose another name"
+            )
     if found is None:
         common = {
             "name": name,
@@ -181,6 +220,7 @@ async def _created(
             "storage": "file",
             "discard": "new",
             "num_replicas": connection.address.replicas,
+            "max_bytes": connection.address.max_bytes or -1,
             "allow_direct": True,
             "allow_atomic": True,
             "metadata": {_FORMAT: str(FORMAT_VERSION), _CONTENT: content, _JOURNAL: journal_id},
@@ -188,8 +228,9 @@ async def _created(
         answer = await asked_of_jetstream(connection, f"$JS.API.STREAM.CREATE.{name}", common | config, decode_info)
         if answer.error is None:
             found = answer.config
+            connection.is_to_cluster |= bool(answer.cluster.name)
         elif answer.error.err_code == STREAM_NAME_IN_USE:
-            found = await _created_by_another_process(connection, name)
+            found = await _created_by_another_process(connection, name, connection.address.timeout_seconds)
         elif answer.error.err_code in STREAM_EXISTS:  # a stream has our subjects; it may have another name
             found = await _info(connection, name)
         if found is None:
@@ -198,16 +239,30 @@ async def _created(
     return found
 
 
-async def _created_by_another_process(connection: NatsConnection, name: str) -> StreamConfig | None:
+async def _are_subjects_taken(connection: NatsConnection, name: str) -> bool:
+    """Return whether some stream receives the events of a journal with this name.
+
+    A server refuses overlapping subjects only within its JetStream domain, but messages cross to leaf nodes. Two
+    journals of one name would then store and acknowledge each other's events. This sends a message that every stream
+    rejects, because it expects a stream whose name is invalid.
+    """
+    probe = NatsSubjects(name).of_stream("probe", "plain"), b"", {"Nats-Expected-Stream": "no.stream"}
+    answers = asyncio.Queue[Msg | None]()
+    await connection.publish_once([(probe, answers.put_nowait)])
+    answer = await answers.get()
+    return answer is not None and bool(answer.data)  # an answer without data says that nothing listens
+
+
+async def _created_by_another_process(connection: NatsConnection, name: str, seconds: float) -> StreamConfig | None:
     """Wait for a stream whose name is in use. A cluster reserves the name before it can describe the stream."""
-    pauses = Pauses(connection.address.timeout_seconds)
+    pauses = Pauses(seconds)
     while (found := await _info(connection, name)) is None and not pauses.over:
         await pauses.pause()
     return found
 
 
 async def _info(connection: NatsConnection, name: str) -> StreamConfig | None:
-    answer: StreamInfo = await asked_of_jetstream(connection, f"$JS.API.STREAM.INFO.{name}", {}, decode_info)
+    answer: StreamInfo = await described_by_leader(connection, name, {})
     if answer.error is None:
         return answer.config
     if answer.error.err_code == STREAM_NOT_FOUND:

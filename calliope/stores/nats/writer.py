@@ -30,7 +30,6 @@ from calliope.stores.nats.claims import Claims, StaleEndError
 from calliope.stores.nats.client.errors import NoAnswerError, translated
 from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
-from calliope.stores.nats.mark import BEHIND_SECONDS
 from calliope.stores.nats.message import WRITING_BYTES, Composition
 from calliope.stores.nats.publishing import Publisher, Single
 from calliope.stores.nats.replica.notes import together
@@ -44,6 +43,10 @@ STREAMS_REMEMBERED_MAX = 65_536
 """The maximum number of streams whose end is remembered; the oldest are forgotten first."""
 
 WRITER_BYTES = 8
+
+BEHIND_SECONDS = 20.0
+"""How long a server of a cluster may report an earlier end of a stream before it is believed. A leader that is cut off
+checks every ten seconds whether it has heard a majority in the last ten."""
 
 
 @dataclass(slots=True)

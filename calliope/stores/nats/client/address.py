@@ -31,10 +31,11 @@ class NatsAddress:
         user: the name of the user, or None.
         password: the password of the user, or None.
         token: a token that replaces the user name and password, or None.
-        credentials: the path of a file with a user's credentials, or None. It needs the package `nkeys`.
+        credentials: the path of a file with a user's credentials, or None.
         encrypted: whether connections use TLS.
         replicas: the number of servers that store each event, if the journal is created now.
         timeout_seconds: how long a caller waits for servers that do not answer.
+        max_bytes: the size limit of each of the journal's streams, if it is created now; None for no limit.
     """
 
     servers: tuple[str, ...]
@@ -47,13 +48,15 @@ class NatsAddress:
     encrypted: bool = False
     replicas: int = 1
     timeout_seconds: float = TIMEOUT_SECONDS
+    max_bytes: int | None = None
 
     @classmethod
     def parse(cls, url: str) -> "NatsAddress":
         """Return the address in a URL: `nats://user:password@host:4222,host2:4222/name?replicas=3&timeout=30`.
 
-        A token replaces `user:password` and has no colon. Further parameters are `tls` (yes or no) and `credentials`
-        (the path of a file). Certificates are checked against those that OpenSSL trusts; SSL_CERT_FILE names others.
+        A token replaces `user:password` and has no colon. Further parameters are `max_bytes`, `tls` (yes or no) and
+        `credentials` (the path of a file). Certificates are checked against those that OpenSSL trusts; SSL_CERT_FILE
+        names others.
 
         Raises:
             ValueError: the URL is invalid.
@@ -73,6 +76,7 @@ class NatsAddress:
         timeout = parameters.pop("timeout", str(TIMEOUT_SECONDS))
         encrypted = parameters.pop("tls", "no")
         credentials = parameters.pop("credentials", None)
+        max_bytes = parameters.pop("max_bytes", None)
         if not (replicas.isdecimal() and 1 <= int(replicas) <= REPLICAS_MAX):
             raise ValueError(f"replicas must be from 1 to {REPLICAS_MAX}, not {replicas!r}")
         if encrypted not in ("yes", "no"):
@@ -92,6 +96,7 @@ class NatsAddress:
             encrypted=encrypted == "yes",
             replicas=int(replicas),
             timeout_seconds=_checked_seconds(timeout),
+            max_bytes=None if max_bytes is None else _checked_bytes(max_bytes),
         )
 
 
@@ -122,6 +127,12 @@ def _checked_seconds(text: str) -> float:
     if not 0.0 < seconds <= TIMEOUT_SECONDS_MAX:
         raise ValueError(f"timeout must be in seconds, above 0 and at most {TIMEOUT_SECONDS_MAX:.0f}, not {text!r}")
     return seconds
+
+
+def _checked_bytes(text: str) -> int:
+    if not (text.isdecimal() and 0 < int(text) < 2**63):  # the server reads a signed integer of 64 bits
+        raise ValueError(f"max_bytes must be a number of bytes above 0, without a unit, not {text!r}")
+    return int(text)
 
 
 def _without_secrets(url: str) -> str:

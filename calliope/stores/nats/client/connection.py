@@ -3,7 +3,10 @@
 A request to a server that died is lost. So every request is repeated, to any server that can be reached, until there is
 an answer or the time is over. All requests may be repeated safely: those that write contain the expected sequence
 number, so the server rejects a repetition. The time is over when no data has moved for that long, because large
-messages may take longer (`traffic.py`). A server that does not react is replaced by another one.
+messages may take longer (`traffic.py`).
+
+Each attempt to connect goes to the next server of the URL. The connection leaves a server that does not react, and one
+that reacts but reaches no leader for long: it may be cut off from the rest of its cluster.
 
 In a cluster, only a stream's leader answers some requests, and no server does until a leader is elected. These requests
 are repeated often meanwhile, and the first answer counts. A client that asked less often could miss a leader that leads
@@ -16,8 +19,10 @@ All of this runs in the event loop of the store's own thread, because nats-py su
 """
 
 import asyncio
+import random
 import ssl
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from copy import copy
@@ -62,6 +67,9 @@ SILENCE_SECONDS = 0.5
 """How long nothing may arrive before the reason is investigated. A request to a stream's leader is then repeated,
 because a server that is not the leader does not answer."""
 
+LEADERLESS_SECONDS = 10.0
+"""How long a request may reach no leader before another server is tried. An election begins within nine seconds."""
+
 CLOSE_SECONDS = 2
 """How long a connection may take to close."""
 
@@ -95,6 +103,10 @@ Published = tuple[str, bytes, dict[str, str] | None]
 """Subject, payload and headers of a message."""
 
 
+class _ConnectError(Exception):
+    """One server cannot be used now; the text says why."""
+
+
 class _Client(Client):
     """Drops unsent data when it closes.
 
@@ -116,11 +128,15 @@ class NatsConnection:
     Attributes:
         address: the address of the journal.
         number: the number of the current connection: 1, 2, 3 …; 0 before the first one.
+        is_to_cluster: whether an answer has shown that the servers form a cluster.
     """
 
     def __init__(self, address: NatsAddress) -> None:
         self.address = address
         self.number = 0
+        self.is_to_cluster = False
+        self._servers = deque(random.sample(address.servers, len(address.servers)))  # spreads programs over them
+        self._connected_at = 0.0
         self._version = (0, 0, 0)
         self._client: Client | None = None
         self._connecting = asyncio.Lock()
@@ -167,12 +183,27 @@ class NatsConnection:
         """Abandon all requests, and disconnect."""
         self._closed = True
         self._lose_answers()
-        if self._client is not None:
-            await self._leave(self._client)
+        await self.leave_server()
 
     def give_up(self) -> None:
         """Do not repeat requests any more, because the journal is being closed."""
         self._closed = True
+
+    async def leave_server(self) -> None:
+        """Disconnect, so that the next request goes to the next server of the URL."""
+        if self._client is not None:
+            await self._leave(self._client)
+
+    async def pause_for_leader(self, pauses: Pauses) -> None:
+        """Pause before a request is repeated. Leave a server through which it has reached no leader for long.
+
+        That helps with a single address too, because a load balancer may stand behind it.
+        """
+        stalled_seconds = min(pauses.stalled, time.monotonic() - self._connected_at)
+        may_have_others = self.is_to_cluster or len(self._servers) > 1
+        if may_have_others and stalled_seconds > LEADERLESS_SECONDS:
+            await self.leave_server()
+        await pauses.pause()
 
     async def listen(self, subject: str, heard: Callable[[], None]) -> None:
         """Call a function for each message of another process on a subject, and after each reconnection."""
@@ -290,7 +321,7 @@ class NatsConnection:
                 if pauses.over or self._closed:
                     last = f"; the last error was {self._last_error}" if self._last_error else ""
                     raise NoAnswerError(reason + last, was_sent=was_sent, nobody_listens=nobody_listens) from error
-            await pauses.pause()
+            await self.pause_for_leader(pauses)
 
     async def _attempt_in_turn(
         self, client: Client, messages: Sequence[Published], answer: Answer, pauses: Pauses
@@ -363,8 +394,9 @@ class NatsConnection:
             if client is not None:
                 await self._leave(client)
             try:
-                self._client = await self._new_client(pauses)
+                self._client = await self._client_of_any_server(pauses)
                 self.number += 1
+                self._connected_at = time.monotonic()
             except StorageError as error:
                 self._failure, self._failed_at = error, time.monotonic()
                 raise
@@ -379,7 +411,21 @@ class NatsConnection:
             async with asyncio.timeout(CLOSE_SECONDS):
                 await client.close()
 
-    async def _new_client(self, pauses: Pauses) -> Client:
+    async def _client_of_any_server(self, pauses: Pauses) -> Client:
+        """Try each server once. nats-py would give up at the first one that accepts a connection but does not greet."""
+        failures: list[_ConnectError] = []
+        for untried in range(len(self._servers), 0, -1):
+            self._servers.rotate()
+            seconds = min(CONNECT_SECONDS, pauses.left / untried)  # a server that hangs must leave time for the others
+            try:
+                return await self._new_client(self._servers[0], seconds)
+            except _ConnectError as failure:
+                failures.append(failure)
+        # All reasons, so that a server that is down does not hide a wrong password.
+        reasons = "; ".join(dict.fromkeys(map(str, failures)))
+        raise self._unreachable(reasons) from failures[-1].__cause__
+
+    async def _new_client(self, server: str, seconds: float) -> Client:
         address, client = self.address, _Client()
         self._last_error = ""
         who: dict[str, Any] = {"user": address.user, "password": address.password, "token": address.token}
@@ -388,9 +434,9 @@ class NatsConnection:
         if address.encrypted:
             who["tls"] = ssl.create_default_context()
         try:
-            async with asyncio.timeout(min(CONNECT_SECONDS * len(address.servers), pauses.left)):
+            async with asyncio.timeout(seconds):
                 await client.connect(
-                    servers=list(address.servers),
+                    servers=[server],
                     name="calliope",
                     connect_timeout=CONNECT_SECONDS,  # type: ignore[arg-type] # seconds, and parts of them
                     reconnect_time_wait=0,
@@ -412,7 +458,7 @@ class NatsConnection:
             silent = _NO_GREETING if isinstance(error, TimeoutError) else type(error).__name__
             described = known or self._last_error or str(error) or silent
             await self._leave(client)
-            raise self._unreachable(described) from error
+            raise _ConnectError(described) from error
         except BaseException:
             await self._leave(client)
             raise

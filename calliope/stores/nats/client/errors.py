@@ -12,6 +12,9 @@ from calliope.errors import CalliopeError, JournalFormatError, StorageError, Sto
 WRONG_LAST_SEQUENCE = frozenset({10071, 10164})
 """The last message on the subject is not the expected one, or another message is just being stored there."""
 
+NO_LEADER = 10008
+"""The server belongs to a cluster, and knows no leader of the cluster or of the stream."""
+
 STREAM_NOT_FOUND = 10059
 
 MESSAGE_NOT_FOUND = 10037
@@ -22,6 +25,7 @@ STREAM_EXISTS = frozenset({STREAM_NAME_IN_USE, 10065})
 """A stream with this name, or with one of its subjects, exists with another configuration."""
 
 _FULL = frozenset({10002, 10022, 10023, 10028, 10047, 10054, 10077, 10110, 10111, 10120, 10121, 10122, 10123, 10124})
+_NEEDS_MAX_BYTES = 10113
 _NO_JETSTREAM = frozenset({10035, 10039, 10076})
 _LATER = frozenset({10001, 10003, 10004, 10007, 10008, 10009, 10158, 10167, 10175, 10176, 10210, 10211, 10212})
 """Temporary errors, so the request may be repeated: no leader, too many requests, or a batch that was partly lost."""
@@ -64,6 +68,11 @@ def refusal(error: ServerError, shown: str, *, doing: str) -> CalliopeError:
         return StorageFullError(f"there is no space left {doing}; nothing was written ({described})")
     if error.err_code in _NO_JETSTREAM:
         return JournalFormatError(f"this user has no JetStream, so there can be no journal ({described})")
+    if error.err_code == _NEEDS_MAX_BYTES:
+        return StorageError(
+            f"the server refused {doing}; nothing was written ({described}). Add the size limit of each of the"
+            " journal's three streams to the URL, as in ?max_bytes=1000000000"
+        )
     return StorageError(f"the server refused {doing}; nothing was written ({described})")
 
 

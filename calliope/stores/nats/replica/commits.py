@@ -13,7 +13,6 @@ import msgspec
 from calliope.errors import CorruptJournalError
 from calliope.stores.nats.client.errors import ServerError, refusal
 from calliope.stores.nats.log import NatsLog, Raw
-from calliope.stores.nats.mark import BEHIND_SECONDS
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.commit import NO_COMMIT, Commit, joined, messages_of, part_of
 from calliope.stores.nats.replica.notes import NatsNotes
@@ -105,12 +104,10 @@ class NatsCommits:
         """
         head = await self.head()
         pauses = Pauses(self._publisher.connection.address.timeout_seconds)
-        behind = Pauses(BEHIND_SECONDS if self._log.is_replicated else 0.0)
         while head.last < known.last:
             if await self.ends_before(known):
-                if behind.over:
-                    return head, True
-            elif pauses.over:
+                return head, True
+            if pauses.over:
                 raise CorruptJournalError(
                     f"commit {known.commit.number} of the replica's log was acknowledged, but the log ends with"
                     f" {head.commit.number}"
@@ -121,7 +118,7 @@ class NatsCommits:
 
     async def ends_before(self, known: StoredCommit) -> bool:
         """Return whether the stream has not yet given out the sequence numbers of a commit."""
-        return (await self._log.info()).state.last_seq < known.last
+        return (await self._log.info_reaching(known.last)).state.last_seq < known.last
 
     async def _continues(self, head: StoredCommit, known: StoredCommit) -> bool:
         if not known.last or head.commit.name == known.commit.name:

@@ -46,6 +46,8 @@ def test_a_minimal_address_uses_defaults():
         ("nats://one/orders?timeout=nan", "timeout must be in seconds"),
         ("nats://one/orders?timeout=1e9", "at most 3600, not '1e9'"),
         ("nats://one/orders?tls=1", "tls must be 'yes' or 'no', not '1'"),
+        ("nats://one/orders?max_bytes=0", "max_bytes must be a number of bytes above 0"),
+        ("nats://one/orders?max_bytes=1GB", "without a unit, not '1GB'"),
         ("nats://one/orders?stream=x", "'stream' is not a parameter"),
         ("nats://one/orders#x", "must not have a fragment"),
         (":x@one/orders", "must name its servers"),

@@ -1,0 +1,129 @@
+"""Hosted and restricted accounts, and leaf nodes: what the manual says is enough."""
+
+import asyncio
+import base64
+import json
+import re
+import secrets
+from binascii import crc_hqx
+from pathlib import Path
+
+import nkeys
+import pytest
+
+from calliope import Journal, JournalFormatError, StorageError, StorageFullError, UntypedEvent
+from crdts import GCounter
+from replication import Node
+from tests.integration.backups.shop import Bought
+from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked
+from tests.nats import own_cluster, own_server
+from tests.ports import reserved_port
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+
+MANUAL = Path(__file__).parents[3] / "docs/reference/details/nats.md"
+
+
+def permissions(*purposes: str) -> dict[str, list[str]]:
+    """Return the subjects in some rows of the manual's table."""
+    rows = dict(re.findall(r"^\| ([^|]+) \| (.*) \|$", MANUAL.read_text().partition("## Permissions")[2], re.MULTILINE))
+    [subscribe, *publish] = (re.findall(r"`([^` ]+)`", rows[each]) for each in ("subscribe, for everything", *purposes))
+    return {"subscribe": subscribe, "publish": [subject for row in publish for subject in row]}
+
+
+class Identity:
+    """An operator, an account or a user, as `nsc` makes them."""
+
+    def __init__(self, prefix: int) -> None:
+        raw = bytes([nkeys.PREFIX_BYTE_SEED | prefix >> 5, (prefix & 31) << 3]) + secrets.token_bytes(32)
+        self.seed = base64.b32encode(raw + crc_hqx(raw, 0).to_bytes(2, "little")).rstrip(b"=").decode()
+        self._pair = nkeys.from_seed(bytearray(self.seed.encode()))
+        self.key = self._pair.public_key.decode()
+
+    def vouch_for(self, subject: "Identity", kind: str, **claims: object) -> str:
+        """Return a signed JWT."""
+        body = {"iss": self.key, "sub": subject.key, "name": kind, "nats": {"type": kind, "version": 2, **claims}}
+        parts = [json.dumps(each).encode() for each in ({"typ": "JWT", "alg": "ed25519-nkey"}, body)]
+        signed = b".".join(base64.urlsafe_b64encode(part).rstrip(b"=") for part in parts)
+        return (signed + b"." + base64.urlsafe_b64encode(self._pair.sign(signed)).rstrip(b"=")).decode()
+
+
+def write_credentials(path: Path, account: Identity, allowed: dict[str, list[str]]) -> Path:
+    user = Identity(nkeys.PREFIX_BYTE_USER)
+    rights = {"pub": {"allow": allowed["publish"]}, "sub": {"allow": allowed["subscribe"]}}
+    token = account.vouch_for(user, "user", subs=-1, data=-1, payload=-1, **rights)
+    path.write_text(
+        f"-----BEGIN NATS USER JWT-----\n{token}\n------END NATS USER JWT------\n\n"
+        f"-----BEGIN USER NKEY SEED-----\n{user.seed}\n------END USER NKEY SEED------\n"
+    )
+    return path
+
+
+def hosting(account: Identity) -> str:
+    """Return the configuration of a server with an operator. The account must limit the size of each stream."""
+    operator, system = Identity(nkeys.PREFIX_BYTE_OPERATOR), Identity(nkeys.PREFIX_BYTE_ACCOUNT)
+    unlimited = dict.fromkeys(("subs", "data", "payload", "conn"), -1)
+    storage = {"disk_storage": 10**8, "streams": -1, "max_bytes_required": True}
+    return (
+        f"operator: {operator.vouch_for(operator, 'operator')}\nsystem_account: {system.key}\nresolver: MEMORY\n"
+        f"resolver_preload {{\n{system.key}: {operator.vouch_for(system, 'account', limits=unlimited)}\n"
+        f"{account.key}: {operator.vouch_for(account, 'account', limits=unlimited | storage)}\n}}"
+    )
+
+
+async def test_users_of_a_hosted_account_need_only_what_the_manual_names(tmp_path, caplog):
+    account, read, write = Identity(nkeys.PREFIX_BYTE_ACCOUNT), "publish, to read", "publish, to write"
+    with own_server(more=hosting(account)) as server:
+
+        def url(*purposes: str, signer: Identity = account) -> str:
+            path = write_credentials(tmp_path / secrets.token_hex(4), signer, permissions(*purposes))
+            return f"{server.url}/orders?credentials={path}"
+
+        creator = url(read, write, "publish, to create the journal")
+        with pytest.raises(StorageError, match=r"Add the size limit .* \?max_bytes="):
+            await Journal.open(creator).__aenter__()
+        async with Journal.open(f"{creator}&max_bytes=10000000"):
+            pass
+        async with Node.open(url(read, write, "publish, to run a node"), replica_id="one") as node:
+            await node.replicator.update("visits", GCounter, GCounter.increment)
+        async with Journal.open(url(read, write)) as journal:
+            await journal.event_stream("a", Bought).persist(Bought("tea"), event_id="one")
+        async with Journal.open(url(read), read_only=True) as journal:
+            assert await journal.event_stream("a", Bought).query().run_collect() == [Bought("tea")]
+        with pytest.raises(StorageError, match="Authorization Violation"):
+            await Journal.open(url(read, signer=Identity(nkeys.PREFIX_BYTE_ACCOUNT))).__aenter__()
+        with pytest.raises(StorageError, match="No such file"):
+            await Journal.open(f"{server.url}/orders?credentials={tmp_path}/missing").__aenter__()
+    assert caplog.text == ""
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+async def test_a_request_that_exceeds_max_bytes_is_refused_as_a_whole(replicas):
+    with own_server() if replicas == 1 else own_cluster() as servers:
+        url = f"{servers.url}/orders?max_bytes=3000000&replicas={replicas}&timeout={PATIENCE_SECONDS}"
+        async with Journal.open(url) as journal:
+            stream, large = journal.event_stream("a", UntypedEvent), UntypedEvent("Large", "x" * 400_000)
+            await stream.persist(large)
+            with pytest.raises(StorageFullError, match="nothing was written"):
+                await stream.persist([large] * 10)  # several messages, of which the first ones would fit
+            await stream.persist(UntypedEvent("Small", 1))
+            assert await stream.query().run_collect() == [large, UntypedEvent("Small", 1)]
+
+
+async def test_a_name_that_another_domain_uses_is_refused():
+    with (
+        reserved_port() as port,
+        own_server(jetstream="domain: office", more=f"leafnodes {{ listen: 127.0.0.1:{port} }}") as office,
+    ):
+        async with Journal.open(f"{office.url}/orders") as journal:
+            remote = f'leafnodes {{ remotes: [{{ url: "nats://127.0.0.1:{port}" }}] }}'
+            with own_server(jetstream="domain: shop", more=remote, name="shop") as shop:
+                async with asyncio.timeout(PATIENCE_SECONDS):
+                    while "calliope.orders.e" not in json.dumps(shop.monitored("leafz?subs=1")):  # noqa: ASYNC110 - another process
+                        await asyncio.sleep(0.05)
+                with pytest.raises(JournalFormatError, match="another JetStream domain; nothing was created"):
+                    await Journal.open(f"{shop.url}/orders").__aenter__()
+                assert (await asked(f"{shop.url}/", "$JS.API.STREAM.NAMES", {}))["total"] == 0
+                async with Journal.open(f"{shop.url}/sales") as other:
+                    await other.event_stream("a", Bought).persist(Bought("tea"))
+            assert await journal.head() == 0

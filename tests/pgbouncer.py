@@ -25,6 +25,7 @@ pooled = {server}
 unix_socket_dir = {folder}
 listen_port = 5432
 auth_type = any
+admin_users = postgres
 pool_mode = {mode}
 default_pool_size = {size}
 server_round_robin = 1

@@ -1,85 +1,180 @@
 """The relay's connection to PostgreSQL, with each of the drivers. Each statement commits by itself."""
 
 import re
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import count
-from typing import Any
+from typing import Any, NamedTuple
 
 import anyio
+from anyio import CapacityLimiter, to_thread
 
 from calliope.runtime.needs_asyncio import check_asyncio
-from calliope.stores.postgres.client.drivers import Route
+from calliope.stores.postgres.client.drivers import Route, end_connection
 from calliope.stores.postgres.client.lent import connect_like, connect_like_async, driver_of, is_instance
+from calliope.stores.postgres.client.takeover import WHICH_SERVER, Server, is_of_asyncpg
 
 ANSWER_SECONDS = 60.0
 """How long a statement of an asynchronous driver may take. asyncpg does not notice that a server's machine is gone."""
 
 
 class BlockingConnection:
-    """A connection of psycopg 3 or psycopg2."""
+    """One connection of psycopg 3 or psycopg2. Its calls run in worker threads; cancellation stops only the wait.
+
+    Attributes:
+        driver: the driver's connection, once it is open.
+    """
+
+    answer_seconds: float | None = None
 
     def __init__(self, connect: Callable[[], Any]) -> None:
-        self._connection = connect()
-        self._connection.autocommit = True
-        if is_instance(self._connection, "psycopg", "Connection"):
-            self._connection.prepare_threshold = None  # there may be a pooler
+        self.driver: Any = None
+        self._connect = connect
+        self._in_use = threading.Lock()
+        self._is_closed = False
+        self._thread = CapacityLimiter(1)  # calls that hang on a server may have taken all shared threads
 
-    def rows(self, statement: str, values: Sequence[object]) -> list[Any]:
+    async def open(self) -> None:
+        """Connect."""
+        await self._in_thread(self._open)
+
+    async def rows(self, statement: str, values: Sequence[object]) -> list[Any]:
         """Run a statement with `?` for each value, and return its rows."""
-        with self._connection.cursor() as cursor:
+        rows: list[Any] = await self._in_thread(partial(self._rows, statement, values))
+        return rows
+
+    def close(self) -> None:
+        """Close the connection, without waiting for the server."""
+        if self._in_use.locked() and self.driver is not None:
+            end_connection(self.driver)  # the thread then fails, and closes it
+        self._is_closed = True
+        self._close_unless_in_use()
+
+    async def _in_thread(self, call: Callable[[], Any]) -> Any:
+        return await to_thread.run_sync(self._use, call, abandon_on_cancel=True, limiter=self._thread)
+
+    def _use(self, call: Callable[[], Any]) -> Any:
+        try:
+            with self._in_use:
+                return call()
+        finally:
+            if self._is_closed:
+                self._close_unless_in_use()
+
+    def _close_unless_in_use(self) -> None:
+        if self._in_use.acquire(blocking=False):
+            try:
+                if self.driver is not None:
+                    self.driver.close()
+            finally:
+                self._in_use.release()
+
+    def _open(self) -> None:
+        self.driver = self._connect()
+        self.driver.autocommit = True
+        if is_instance(self.driver, "psycopg", "Connection"):
+            self.driver.prepare_threshold = None  # there may be a pooler
+
+    def _rows(self, statement: str, values: Sequence[object]) -> list[Any]:
+        with self.driver.cursor() as cursor:
             cursor.execute(statement.replace("?", "%s"), values)
             rows = cursor.fetchall() if cursor.description else []
         return [tuple(bytes(each) if isinstance(each, memoryview) else each for each in row) for row in rows]
 
-    def close(self) -> None:
-        """Close the connection."""
-        self._connection.close()
-
 
 class AwaitedConnection:
-    """A connection of asyncpg, or an asynchronous one of psycopg 3. It connects again after an error."""
+    """One connection of asyncpg, or an asynchronous one of psycopg 3.
 
-    def __init__(self, connect: Callable[[], Any]) -> None:
+    Attributes:
+        driver: the driver's connection, once it is open.
+    """
+
+    answer_seconds: float | None = ANSWER_SECONDS
+
+    def __init__(self, connect: Callable[[], Awaitable[Any]]) -> None:
+        self.driver: Any = None
         self._connect = connect
-        self._connection: Any = None
-        self._lock = anyio.Lock()
+
+    async def open(self) -> None:
+        """Connect."""
+        check_asyncio("a relay with asyncpg or an AsyncEngine")
+        self.driver = await self._connect()
 
     async def rows(self, statement: str, values: Sequence[object]) -> list[Any]:
         """Run a statement with `?` for each value, and return its rows."""
-        check_asyncio("a relay with asyncpg or an AsyncEngine")
+        if not is_of_asyncpg(self.driver):
+            cursor = await self.driver.execute(statement.replace("?", "%s"), values)
+            return list(await cursor.fetchall()) if cursor.description else []
+        numbers = count(1)
+        numbered = re.sub(r"\?", lambda _: f"${next(numbers)}", statement)
+        return [tuple(row) for row in await self.driver.fetch(numbered, *values)]
+
+    def close(self) -> None:
+        """Close the connection, without waiting for the server."""
+        if is_of_asyncpg(self.driver):
+            self.driver.terminate()
+        elif self.driver is not None:
+            self.driver.pgconn.finish()
+
+
+PlainConnection = BlockingConnection | AwaitedConnection
+
+
+class PostgresConnect(partial[PlainConnection]):
+    """Returns a connection that is not open yet."""
+
+
+class Waiting(NamedTuple):
+    """A driver's connection that waits for an answer, and its server if that is known."""
+
+    connection: Any
+    server: Server | None
+
+
+class RelayConnection:
+    """Runs one statement at a time. It connects at its first use, and again after an error."""
+
+    def __init__(self, connect: PostgresConnect) -> None:
+        self._connect = connect
+        self._connection: PlainConnection | None = None
+        self._server: Server | None = None
+        self._lock = anyio.Lock()
+
+    def waiting(self) -> Waiting | None:
+        """Return the connection on which `rows` waits; None while it connects."""
+        if self._connection is None or self._connection.driver is None:
+            return None
+        return Waiting(self._connection.driver, self._server)
+
+    async def rows(self, statement: str, values: Sequence[object]) -> list[Any]:
+        """Run a statement with `?` for each value, and return its rows."""
         async with self._lock:
+            connection = self._connection = self._connection or self._connect()
             try:
-                with anyio.fail_after(ANSWER_SECONDS):
-                    if self._connection is None:
-                        self._connection = await self._connect()
-                    return await self._rows(statement, values)
+                with anyio.fail_after(connection.answer_seconds):
+                    if self._server is None:
+                        await connection.open()
+                        self._server = await server_of(connection)
+                    return await connection.rows(statement, values)
             except BaseException:
                 self.close()
                 raise
 
     def close(self) -> None:
         """Close the connection, without waiting for the server."""
-        connection, self._connection = self._connection, None
-        if is_instance(connection, "asyncpg", "Connection"):
-            connection.terminate()
-        elif connection is not None:
-            connection.pgconn.finish()
-
-    async def _rows(self, statement: str, values: Sequence[object]) -> list[Any]:
-        if not is_instance(self._connection, "asyncpg", "Connection"):
-            cursor = await self._connection.execute(statement.replace("?", "%s"), values)
-            return list(await cursor.fetchall()) if cursor.description else []
-        numbers = count(1)
-        numbered = re.sub(r"\?", lambda _: f"${next(numbers)}", statement)
-        return [tuple(row) for row in await self._connection.fetch(numbered, *values)]
+        connection, self._connection, self._server = self._connection, None, None
+        if connection is not None:
+            connection.close()
 
 
-class AwaitedConnect(partial[AwaitedConnection]):
-    """Returns an `AwaitedConnection`. Unlike the other ways to connect, it needs no thread."""
+async def server_of(connection: PlainConnection) -> Server:
+    """Ask which server answers an open connection."""
+    [row] = await connection.rows(WHICH_SERVER, ())
+    return Server.of(connection.driver, row)
 
 
-def postgres_connector(database: Any) -> Callable[[], BlockingConnection | AwaitedConnection]:
+def postgres_connector(database: Any) -> PostgresConnect:
     """Return what connects to a URL, or like an engine of SQLAlchemy or a connection of Django.
 
     Raises:
@@ -88,9 +183,9 @@ def postgres_connector(database: Any) -> Callable[[], BlockingConnection | Await
     if isinstance(database, str):
         route = Route.to(database)
         if route.driver == "asyncpg":
-            return AwaitedConnect(AwaitedConnection, route.connect_asyncpg)
-        return partial(BlockingConnection, route.connect)
+            return PostgresConnect(AwaitedConnection, route.connect_asyncpg)
+        return PostgresConnect(BlockingConnection, route.connect)
     driver_of(database)
     if is_instance(database, "sqlalchemy", "AsyncEngine"):
-        return AwaitedConnect(AwaitedConnection, partial(connect_like_async, database))
-    return partial(BlockingConnection, partial(connect_like, database))
+        return PostgresConnect(AwaitedConnection, partial(connect_like_async, database))
+    return PostgresConnect(BlockingConnection, partial(connect_like, database))

@@ -2,6 +2,7 @@
 
 import copy
 import os
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -35,18 +36,24 @@ def pair_of_servers() -> Iterator[Pair]:
         standby = copy.copy(primary)
         standby.folder = primary.folder.with_name("standby")
         standby.url = primary.url.replace(str(primary.folder), str(standby.folder))
-        standby.folder.mkdir(mode=0o700)
-        owner = primary.folder.stat()
-        os.chown(standby.folder, owner.st_uid, owner.st_gid)
-        standby._run("pg_basebackup", f"--dbname={primary.url}", "--write-recovery-conf", "--no-sync", "-cfast")
-        (standby.folder / ".s.PGSQL.5432.lock").unlink()  # the copy of the primary's
-        with (standby.folder / "postgresql.conf").open("a") as settings:
-            settings.write(f"unix_socket_directories = '{standby.folder}'\n")
-        standby.start()
+        start_standby(standby, primary)
         try:
             yield Pair(primary, standby)
         finally:
             standby.stop()
+
+
+def start_standby(standby: OwnServer, primary: OwnServer) -> None:
+    """Replace the files of a server that does not run by a copy of a primary's, and let it follow that primary."""
+    shutil.rmtree(standby.folder, ignore_errors=True)
+    standby.folder.mkdir(mode=0o700)
+    owner = primary.folder.stat()
+    os.chown(standby.folder, owner.st_uid, owner.st_gid)
+    standby._run("pg_basebackup", f"--dbname={primary.url}", "--write-recovery-conf", "--no-sync", "-cfast")
+    (standby.folder / ".s.PGSQL.5432.lock").unlink()  # the copy of the primary's
+    with (standby.folder / "postgresql.conf").open("a") as settings:
+        settings.write(f"unix_socket_directories = '{standby.folder}'\n")
+    standby.start()
 
 
 def sql(url: str, statement: str) -> list[Any]:
@@ -64,15 +71,17 @@ async def until(holds: Callable[[], object]) -> None:
 
 
 class Place:
-    """An empty database that belongs to the role `owner`.
+    """An empty database that belongs to the role `owner`. With a `name`, it is a new one.
 
     Attributes:
         hosts: the servers that the parts are told of.
         server: the server that accepts writes now.
     """
 
-    def __init__(self, pair: Pair, *, encoding: str = "UTF8") -> None:
-        self.name = DATABASES[encoding]
+    def __init__(self, pair: Pair, *, encoding: str = "UTF8", name: str = "") -> None:
+        self.name = name or DATABASES[encoding]
+        if name:
+            sql(pair.primary.url, f"CREATE DATABASE {name} OWNER owner")
         self.server = pair.primary
         self.hosts = [pair.primary.folder]
         self.signal("pg_terminate_backend(pid, 30000)")

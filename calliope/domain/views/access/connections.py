@@ -13,6 +13,7 @@ from calliope.domain.sqlite_files import is_journal_or_keys
 from calliope.domain.views.access.moments import for_one_query
 from calliope.domain.views.engines.cancellation import survive_cancellations
 from calliope.domain.views.engines.engine import named_file, options_of, sqlite_engine, sqlite_file_of, transaction
+from calliope.domain.views.engines.failover import watch_for_failovers
 from calliope.domain.views.engines.one_connection import warn_of_one_connection
 from calliope.domain.views.engines.postgres import is_postgres
 from calliope.domain.views.engines.postgres_engines import needs_postgres_engine, postgres_engine
@@ -122,6 +123,8 @@ class ViewConnections:
         if self._pooled is not None:
             self._turns = self._pool = join_pool(self, self._pooled, self._readers)
             self._engine = self._pool.engine
+        if self.on_postgres:
+            watch_for_failovers(_opened(self._engine), engine if self._pooled is None else self._pooled)
         self._writing = self._reading = self._engine
 
     def _open_sqlite(self, path: Path, mapped_tables: Collection[Table]) -> None:

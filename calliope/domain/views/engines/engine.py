@@ -14,6 +14,7 @@ import anyio
 from sqlalchemy import URL, AsyncAdaptedQueuePool, Connection, CursorResult, Engine, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 
+from calliope.domain.views.engines.failover import learn_server
 from calliope.domain.views.engines.one_connection import in_turn
 from calliope.domain.views.engines.sqlite_driver import connect
 from calliope.stores.postgres.client.outages import is_read_only
@@ -25,7 +26,6 @@ BUSY_SECONDS = 10
 SILENT_SECONDS = 2.0
 """How long a cancellation waits for a ping, and a view for its connections to close. A proxy may not answer."""
 
-_CHECKED = "calliope_checked_for_pooler"
 _FILE = "calliope_open_file"
 
 
@@ -133,7 +133,7 @@ async def _transaction(connection: AsyncConnection, level: Any) -> AsyncIterator
             # Never the engine's level. Rows and offset must change together, which AUTOCOMMIT would prevent. A strict
             # level would reject the second of two processes that run the same projection, but it should only wait.
             await connection.execution_options(isolation_level=level)
-            await _prepare_nothing_behind_pooler(connection)
+            await learn_server(connection)
         if (file := await file_of(connection)) is not None:
             file.follow_log()
             file.check()
@@ -187,19 +187,6 @@ def _opened_file(connection: Connection) -> OpenFile | None:
 def _empty_cache(connection: Connection) -> None:
     with closing(connection.connection.cursor()) as cursor:
         cursor.execute("PRAGMA shrink_memory")
-
-
-async def _prepare_nothing_behind_pooler(connection: AsyncConnection) -> None:
-    """Stop psycopg from preparing statements in sessions that a pooler lends to other clients too.
-
-    A pooler invents the process id that it tells a client. Each connection is checked once.
-    """
-    if connection.dialect.driver == "psycopg" and not connection.info.get(_CHECKED):
-        driver: Any = (await connection.get_raw_connection()).driver_connection
-        if (await run_sql(connection, "SELECT pg_backend_pid()")).scalar_one() != driver.info.backend_pid:
-            driver.prepare_threshold = None
-        await connection.rollback()
-        connection.info[_CHECKED] = True
 
 
 async def run_sql(connection: AsyncConnection, statement: str) -> CursorResult[Any]:

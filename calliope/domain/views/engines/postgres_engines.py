@@ -35,6 +35,9 @@ _WAITING = (
 )
 """The methods of a dialect that can wait for the server."""
 
+_ACTIVE = 1
+"""libpq's status of a connection whose statement is running."""
+
 _turns = WeakValueDictionary[int, asyncio.Lock]()
 """A lock for each busy connection. Threads keep no order, and a statement after its rollback joins the next batch."""
 
@@ -83,7 +86,7 @@ def _engine(database: Any, **options: Any) -> AsyncEngine:
     route = Route.to(database)
     if route.driver == "psycopg2" or (route.driver == "psycopg" and not _can_await_psycopg()):
         return _threaded_engine(route.driver, route.connect, **options)
-    arguments: dict[str, Any] = dict(route.settings)
+    arguments: dict[str, Any] = {"async_creator_fn": route.connect_psycopg_async}
     if route.driver == "asyncpg":  # a statement without a name leaves nothing in the session of a pooler
         unnamed = {"prepared_statement_cache_size": 0, "prepared_statement_name_func": str}
         arguments = {"async_creator_fn": route.connect_asyncpg, **unnamed}
@@ -170,8 +173,13 @@ async def _in_turn(connection: object, call: Callable[[], Any]) -> Any:
 def _terminate(connection: Any) -> None:
     """End a connection whose statement may still run in an abandoned thread. Do not wait for the server."""
 
+    def cancel() -> None:
+        # psycopg2 keeps Python's global lock while it cancels, so an idle connection to a silent server must not.
+        if connection.info.transaction_status == _ACTIVE:
+            connection.cancel()
+
     def end() -> None:
-        for step in (connection.cancel, connection.rollback, connection.close):  # `rollback` waits for that thread
+        for step in (cancel, connection.rollback, connection.close):  # `rollback` waits for that thread
             with suppress(Exception):
                 step()
 

@@ -14,6 +14,7 @@ from sqlalchemy import Dialect, Executable, TextClause, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 from sqlalchemy.util import await_only
 
+from calliope.domain.views.engines.failover import watched
 from calliope.stores.postgres.client.drivers import check_version
 
 Writes = tuple[Executable, list[Mapping[str, Any]]]
@@ -60,7 +61,9 @@ def allow_sending_together(engine: AsyncEngine) -> None:
     @event.listens_for(engine.sync_engine, "do_execute_no_params")
     def execute(_cursor: object, _statement: str, context: Any) -> bool:
         if (writes := context.execution_options.get(_WRITES)) is not None:
-            send(context.root_connection.connection.driver_connection, writes)
+            driver = context.root_connection.connection.driver_connection
+            with watched(dialect, driver):
+                send(driver, writes)
         return writes is not None
 
 

@@ -1,8 +1,8 @@
 """`PostgresAddress`: the server and schema of a journal, and the settings of its connections."""
 
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
-from typing import cast, get_args
+from typing import TypeVar, cast, get_args
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
@@ -10,10 +10,14 @@ from psycopg.pq import PGconn, Ping
 from psycopg.sql import SQL, Composable, Identifier, Literal
 
 from calliope.errors import JournalFormatError, StorageError
-from calliope.stores.postgres.client.connection import MARGIN_SECONDS
+from calliope.stores.postgres.client.connection import MARGIN_SECONDS, AnsweringConnection
 from calliope.stores.postgres.client.drivers import check_version
+from calliope.stores.postgres.client.hosts import note_host, primary_first
 from calliope.stores.postgres.client.settings import ConfiguredConnection, PoolMode
+from calliope.stores.postgres.client.takeover import PROBE_SECONDS, WHICH_SERVER, Server
 from calliope.stores.postgres.client.url import WRITABLE, PostgresUrl, names_any_of_several, with_defaults
+
+C = TypeVar("C", bound=AnsweringConnection)
 
 SCHEMA = "calliope"
 """The schema of the journal if the URL names none."""
@@ -127,9 +131,8 @@ class PostgresAddress:
             JournalFormatError: the server is too old.
         """
         try:
-            connection = ConfiguredConnection.connect(
-                self.conninfo, autocommit=True, fallback_application_name="calliope"
-            )
+            connection = self._opened(ConfiguredConnection)
+            connection.find_server = self._find_server
             connection.answer_seconds = self.statement_timeout + MARGIN_SECONDS
             try:
                 self._check(connection)
@@ -159,6 +162,20 @@ class PostgresAddress:
     def is_answered(self) -> bool:
         """Return whether a server accepts connections, whatever the password. One that is starting does not yet."""
         return PGconn.ping(self.conninfo.encode()) == Ping.OK
+
+    def _opened(self, kind: type[C]) -> C:
+        settings = conninfo_to_dict(self.conninfo)
+        conninfo = make_conninfo("", **primary_first(settings))
+        connection = kind.connect(conninfo, autocommit=True, fallback_application_name="calliope")
+        note_host(settings, connection.info.host, connection.info.port)
+        return connection
+
+    def _find_server(self) -> Server | None:
+        """Return the server that answers a new connection; None if none does."""
+        with suppress(psycopg.Error), closing(self._opened(AnsweringConnection)) as probe:
+            probe.answer_seconds = PROBE_SECONDS
+            return Server.of(probe, probe.execute(WHICH_SERVER).fetchone())
+        return None
 
     def _check(self, connection: ConfiguredConnection) -> None:
         version = connection.info.server_version

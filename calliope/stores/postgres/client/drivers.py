@@ -4,13 +4,17 @@ A project must not need another driver for this library: Django and SQLAlchemy c
 """
 
 import re
+import socket
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Any, Self
 from urllib.parse import urlencode
 
+from calliope.stores.postgres.client.hosts import hosts_of, note_host, primary_first
 from calliope.stores.postgres.client.outages import says_outage
+from calliope.stores.postgres.client.takeover import is_of_asyncpg
 from calliope.stores.postgres.client.url import SIGN_OF_LIFE, PostgresUrl, with_defaults
 
 VERSIONS_MIN = {"psycopg": "3.1.8", "psycopg2": "2.9", "asyncpg": "0.29"}
@@ -76,14 +80,24 @@ class Route:
 
     def connect(self) -> Any:
         """Return a new connection of psycopg 3 or psycopg2."""
-        return import_module(self.driver).connect(**self.settings)
+        connection = import_module(self.driver).connect(**primary_first(self.settings))
+        note_host(self.settings, connection.info.host, connection.info.port)
+        return connection
+
+    async def connect_psycopg_async(self, _conninfo: str = "", /, **options: Any) -> Any:
+        """Return a new asynchronous connection of psycopg 3, with the arguments that SQLAlchemy passes."""
+        connection = await import_module("psycopg").AsyncConnection.connect(**primary_first(self.settings) | options)
+        note_host(self.settings, connection.info.host, connection.info.port)
+        return connection
 
     async def connect_asyncpg(self) -> Any:
         """Return a new connection of asyncpg, which keeps no prepared statements: there may be a pooler.
 
         asyncpg's own search has one time limit for all servers, and ends at a server that is starting.
         """
-        *others, last = self._servers()
+        if not (hosts := hosts_of(self.settings)):
+            raise ValueError("the URL must have one port, or as many ports as hosts")
+        *others, last = hosts
         for server in others:
             try:
                 return await self._connect_asyncpg(*server)
@@ -94,7 +108,7 @@ class Route:
 
     async def _connect_asyncpg(self, host: str, port: str) -> Any:
         settings = self.settings
-        return await import_module("asyncpg").connect(
+        connection = await import_module("asyncpg").connect(
             "postgresql://?" + urlencode({name: settings[name] for name in _IN_ASYNCPG_URL & settings.keys()}),
             host=host or None,
             port=int(port) if port else None,
@@ -102,10 +116,8 @@ class Route:
             statement_cache_size=0,
             server_settings={name: settings[name] for name in _FOR_ASYNCPG_SERVER & settings.keys()},
         )
-
-    def _servers(self) -> list[tuple[str, str]]:
-        hosts, ports = (self.settings.get(name, "").split(",") for name in ("host", "port"))
-        return list(zip(hosts, ports * len(hosts) if len(ports) == 1 else ports, strict=True))
+        note_host(settings, host, port)
+        return connection
 
     def _problem(self) -> str:
         """Return why the driver cannot use the settings, or an empty text."""
@@ -120,6 +132,16 @@ class Route:
         except module.ProgrammingError as error:
             return str(error).strip()
         return ""
+
+
+def end_connection(connection: Any) -> None:
+    """Break a driver's connection while a thread or a task waits on it. The driver then sees a lost connection."""
+    if is_of_asyncpg(connection):
+        connection.terminate()
+        return
+    # Closing it would free memory that the waiting thread uses. Each driver has its own error for a closed connection.
+    with suppress(Exception), socket.socket(fileno=socket.dup(connection.fileno())) as duplicate:
+        duplicate.shutdown(socket.SHUT_RDWR)
 
 
 def _installed(named: str | None) -> str:

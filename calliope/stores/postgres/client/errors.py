@@ -7,9 +7,10 @@ import psycopg
 from psycopg import errors
 
 from calliope.errors import CalliopeError, JournalBusyError, JournalFormatError, StorageError, StorageFullError
-from calliope.stores.postgres.client.outages import is_read_only, says_disconnected
+from calliope.stores.postgres.client.connection import ReplacedError
+from calliope.stores.postgres.client.outages import causes_of, is_read_only, says_disconnected
 
-__all__ = ["is_about_content", "is_lost", "is_read_only", "may_pass", "translated"]
+__all__ = ["is_about_content", "is_lost", "is_read_only", "is_replaced", "may_pass", "translated"]
 
 _LACKS_IDENTITY = re.compile(r"\W(journal|replica)[^\w ].*REPLICA IDENTITY")
 """The server quotes the table's name and shows this keyword in its hint, in every language."""
@@ -48,6 +49,11 @@ def translated(error: Exception, shown: str) -> Exception:
 def is_lost(error: BaseException) -> bool:
     """Return whether a connection was lost or could not be opened, so that a new connection may help."""
     return isinstance(error, StorageError | errors.PipelineAborted) or says_disconnected(error)
+
+
+def is_replaced(error: BaseException) -> bool:
+    """Return whether a connection was given up because another primary answers, however long that took."""
+    return any(isinstance(each, ReplacedError) for each in causes_of(error))
 
 
 def is_about_content(error: BaseException) -> bool:

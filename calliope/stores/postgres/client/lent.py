@@ -57,11 +57,11 @@ async def connect_like_async(engine: Any) -> Any:
 
 
 def _detached(engine: Any) -> Any:
-    """Take a driver's connection out of an engine's pool."""
-    if is_instance(engine.pool, "sqlalchemy", "QueuePool", "NullPool"):
-        connection = engine.connect()
-    else:  # `StaticPool` would lend the connection that has the application's open transaction
-        connection = import_module("sqlalchemy").Connection(engine, engine.pool.recreate().connect())
+    """Take a new connection of the driver out of a copy of an engine's pool.
+
+    The pool itself may lend an idle connection to a primary that hangs, or one with the application's open transaction.
+    """
+    connection = import_module("sqlalchemy").Connection(engine, engine.pool.recreate().connect())
     pooled = connection.connection
     driver = pooled.driver_connection
     try:

@@ -21,6 +21,7 @@ from psycopg.pq import PipelineStatus, TransactionStatus
 from psycopg.sql import SQL, Composable, Composed
 
 from calliope.stores.postgres.client.connection import AnsweringConnection
+from calliope.stores.postgres.client.takeover import STARTED, Server
 
 PoolMode = Literal["session", "transaction"]
 
@@ -58,7 +59,8 @@ class ConfiguredConnection(AnsweringConnection):
         if read_only:
             defaults["default_transaction_read_only"] = SQL("'on'")
         is_pooled = SQL("{} OR pg_backend_pid() <> {}").format(pool_mode is not None, self.info.backend_pid)
-        [(self._server, pooled, *_)] = self.execute(_setting({**settings, **defaults}, is_pooled)).fetchall()
+        [(self._server, pooled, started, *_)] = self.execute(_setting({**settings, **defaults}, is_pooled)).fetchall()
+        self.server = Server(str(started), is_standby=self._server == "standby", is_pooled=bool(pooled))
         if pooled:
             self.keeps_session = pool_mode == "session"
             self.prepare_threshold = None
@@ -167,8 +169,8 @@ class _PooledCursor(psycopg.Cursor[Any]):
 
 
 def _setting(settings: Mapping[str, Composable], is_local: Composable) -> Composed:
-    """Return the statement that makes settings. Its row begins with the server and with `is_local`."""
+    """Return the statement that makes settings. Its row begins with `_SERVER`, `is_local` and the server's start."""
     calls = [SQL("set_config({}, {}, is_local)").format(name, value) for name, value in settings.items()]
-    return SQL("SELECT {}, is_local, {} FROM (SELECT {} AS is_local) AS scope").format(
-        _SERVER, SQL(", ").join(calls), is_local
+    return SQL("SELECT {}, is_local, {}, {} FROM (SELECT {} AS is_local) AS scope").format(
+        _SERVER, SQL(STARTED), SQL(", ").join(calls), is_local
     )

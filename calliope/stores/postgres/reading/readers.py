@@ -12,7 +12,7 @@ import psycopg
 
 from calliope.errors import StorageError
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.client.errors import is_lost, may_pass, translated
+from calliope.stores.postgres.client.errors import is_lost, is_replaced, may_pass, translated
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.retry import Pauses
 
@@ -24,7 +24,9 @@ REFUSED_SECONDS = 5.0
 
 def may_repeat(error: BaseException, address: PostgresAddress, pauses: Pauses) -> bool:
     """Return whether to try again after an error of work that can be repeated safely. If so, pause first."""
-    if isinstance(error, StorageError) and pauses.passed >= REFUSED_SECONDS and address.is_answered():
+    if is_replaced(error):
+        pauses.extend()  # the wait for the old primary may have taken all the time
+    if isinstance(error, StorageError) and pauses.stalled >= REFUSED_SECONDS and address.is_answered():
         return False
     return (is_lost(error) or may_pass(error)) and pauses.allows_another()
 

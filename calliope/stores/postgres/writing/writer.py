@@ -21,7 +21,14 @@ from calliope.stores.conditions import JointAppend
 from calliope.stores.postgres import standby
 from calliope.stores.postgres.advance import Advance
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.client.errors import is_about_content, is_lost, is_read_only, may_pass, translated
+from calliope.stores.postgres.client.errors import (
+    is_about_content,
+    is_lost,
+    is_read_only,
+    is_replaced,
+    may_pass,
+    translated,
+)
 from calliope.stores.postgres.history import PostgresHistory
 from calliope.stores.postgres.reading.reader import Connection
 from calliope.stores.postgres.replica.log import StoredLog
@@ -142,6 +149,8 @@ class PostgresWriter:
                     self._address = self._address.of_writable_server()
                     self.when_moved()
                 self._undo(lost=lost or read_only)
+                if is_replaced(error):
+                    pauses.extend()  # the wait for the old primary may have taken all the time
                 retry = lost or in_doubt or read_only or may_pass(error)
                 if retry and not self._closing and pauses.allows_another():
                     if self._should_warn and pauses.passed >= standby.SILENT_SECONDS:

@@ -1,0 +1,99 @@
+"""Shows the waits of a view's engine to a `FailoverWatch`, and learns the server of each connection.
+
+SQLAlchemy has no event for the end of a commit or for a ping, so the dialect's methods that wait are wrapped. A
+connection that is only lent, such as the one that holds the lock of a rebuild, waits for nothing and raises no doubt.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
+
+from calliope.domain.failover import FailoverWatch
+from calliope.domain.outbox.postgres import Waiting, postgres_connector
+from calliope.stores.postgres.client import takeover
+from calliope.stores.postgres.client.takeover import WHICH_SERVER, Server
+
+_WATCH = "_calliope_failover_watch"
+"""The attribute of a dialect that has its watch. All copies of an engine share the dialect."""
+
+_servers = WeakKeyDictionary[Any, Server | None]()
+"""The server of each driver's connection that a view has used; None while the connection asks for it."""
+
+
+def watch_for_failovers(engine: AsyncEngine, database: object) -> None:
+    """End the waits of an engine when its primary is replaced. `database` says how to open another connection."""
+    dialect: Any = engine.dialect
+    if hasattr(dialect, _WATCH):
+        return
+    setattr(dialect, _WATCH, FailoverWatch(lambda: postgres_connector(database)()))
+    for name in ("do_execute", "do_executemany", "do_execute_no_params"):
+        setattr(dialect, name, partial(_execute, dialect, getattr(dialect, name)))
+    for name in ("do_commit", "do_rollback"):
+        setattr(dialect, name, partial(_end_transaction, dialect, getattr(dialect, name)))
+    dialect.do_ping = partial(_ping, dialect, dialect.do_ping)
+
+
+async def learn_server(connection: AsyncConnection) -> None:
+    """Ask once for each connection which server it reaches, and whether through a pooler."""
+    driver: Any = (await connection.get_raw_connection()).driver_connection
+    if _servers.setdefault(driver, None) is not None:
+        return
+    answer = await connection.exec_driver_sql(WHICH_SERVER, execution_options={"no_parameters": True})
+    server = _servers[driver] = Server.of(driver, answer.one())
+    if server.is_pooled and connection.dialect.driver == "psycopg":
+        driver.prepare_threshold = None  # the pooler lends this session to other clients too
+    await connection.rollback()
+
+
+@contextmanager
+def watched(dialect: object, driver: Any) -> Iterator[None]:
+    """Watch a driver's connection during a block that waits for its server. A quick answer costs only a timer."""
+    watch: FailoverWatch | None = getattr(dialect, _WATCH, None)
+    loop = _running_loop()
+    # In an engine of the application, a connection that no view has used is left alone.
+    if watch is None or loop is None or driver not in _servers:
+        yield
+        return
+    tasks: list[asyncio.Task[None]] = []
+
+    def begin_to_watch() -> None:
+        tasks.append(loop.create_task(watch.watch(lambda: Waiting(driver, _servers[driver]))))
+
+    timer = loop.call_later(takeover.SUSPECT_SECONDS, begin_to_watch)
+    try:
+        yield
+    finally:
+        timer.cancel()
+        for task in tasks:
+            task.cancel()
+
+
+def _execute(dialect: Any, execute: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+    pooled = getattr(getattr(named.get("context", arguments[-1]), "root_connection", None), "connection", None)
+    if pooled is None:  # a call without a context, which is part of another one
+        return execute(*arguments, **named)
+    with watched(dialect, pooled.driver_connection):
+        return execute(*arguments, **named)
+
+
+def _end_transaction(dialect: Any, end: Callable[[Any], None], pooled: Any) -> None:
+    with watched(dialect, getattr(pooled, "driver_connection", None)):
+        end(pooled)
+
+
+def _ping(dialect: Any, ping: Callable[[Any], bool], connection: Any) -> bool:
+    with watched(dialect, dialect.get_driver_connection(connection)):
+        return ping(connection)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    """Return None in a worker thread. There one method of the dialect calls another, and the first is watched."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None

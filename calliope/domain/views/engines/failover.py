@@ -21,6 +21,8 @@ from calliope.stores.postgres.client.takeover import WHICH_SERVER, Server
 _WATCH = "_calliope_failover_watch"
 """The attribute of a dialect that has its watch. All copies of an engine share the dialect."""
 
+_HAS_ASKED = "calliope_knows_server"
+
 _servers = WeakKeyDictionary[Any, Server | None]()
 """The server of each driver's connection that a view has used; None while the connection asks for it."""
 
@@ -40,14 +42,16 @@ def watch_for_failovers(engine: AsyncEngine, database: object) -> None:
 
 async def learn_server(connection: AsyncConnection) -> None:
     """Ask once for each connection which server it reaches, and whether through a pooler."""
-    driver: Any = (await connection.get_raw_connection()).driver_connection
-    if _servers.setdefault(driver, None) is not None:
+    if connection.info.get(_HAS_ASKED):
         return
+    driver: Any = (await connection.get_raw_connection()).driver_connection
+    _servers[driver] = None
     answer = await connection.exec_driver_sql(WHICH_SERVER, execution_options={"no_parameters": True})
     server = _servers[driver] = Server.of(driver, answer.one())
     if server.is_pooled and connection.dialect.driver == "psycopg":
         driver.prepare_threshold = None  # the pooler lends this session to other clients too
     await connection.rollback()
+    connection.info[_HAS_ASKED] = True
 
 
 @contextmanager

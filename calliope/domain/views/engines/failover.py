@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
-from calliope.domain.failover import FailoverWatch
+from calliope.domain.outbox.failover import FailoverWatch
 from calliope.domain.outbox.postgres import Waiting, postgres_connector
 from calliope.stores.postgres.client import takeover
 from calliope.stores.postgres.client.takeover import WHICH_SERVER, Server

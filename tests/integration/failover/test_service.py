@@ -51,7 +51,7 @@ async def live_through(service: Service, faults: list[Fault], random: Random, ca
 
 
 def reports_of_losses(caplog) -> list[str]:
-    words = ("has lost", "have lost", "lacks acknowledged", "parked", "cannot read")
+    words = ("has lost", "have lost", "lacks acknowledged", "parked", "set aside", "cannot read")
     return [message for message in caplog.messages if any(each in message for each in words)]
 
 

@@ -164,6 +164,14 @@ async def test_an_unreadable_operation_is_kept_and_does_not_stop_others(caplog):
         assert a.store.vector == {"b~01": 3, "a~01": 1}
 
 
+async def test_a_change_that_a_failover_has_put_into_the_next_log_is_ignored_in_silence(caplog):
+    async with running() as a:
+        overtaken = written("cart", ORSet("b~01").add("milk"), log_id="b~02")
+        await a.store.receive([overtaken, written("cart", ORSet("b~02").add("tea"), number=2)])
+        assert await value_of(a, "cart", ORSet) == {"tea"}
+        assert (a.replicator.quarantined, caplog.records) == (0, [])
+
+
 async def test_an_entry_that_no_replica_would_write_is_ignored(caplog):
     async with running() as a:
         source = ORSet("b~01")

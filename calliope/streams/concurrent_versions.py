@@ -105,10 +105,11 @@ class ConcurrentVersions(Collection[RecordedEvent[E]], Generic[E]):
     async def resolve(self, events: ReplicatedEventStream[V], chosen: V, **options: Any) -> PersistReply[V]:
         """Persist an event that replaces all of these, and that is then the latest on every replica.
 
-        Events that arrive meanwhile are concurrent to it, and the reply reports them. To fail if this journal has
+        Events of other replicas that arrive meanwhile are concurrent to it, and the reply reports them. It comes after
+        those of its own replica, and with `follows="journal"` after all of them. To fail if this journal has
         received other events, pass `expected_version`. In a live query, always pass the last record's
         `sequence_number` as that: the query replays old conflicts, and resolving one again overwrites later edits.
-        If that happens, the log warns, once for each handle.
+        If the handle can tell that this has happened, the log warns, once for each handle.
 
         Args:
             events: the stream, as a handle of the replica that resolves.

@@ -4,9 +4,13 @@ A resolver that follows its stream reads all old conflicts again after a restart
 them again. Refusing that write would break correct programs, so it is stored, and then compared with the events between
 the conflict and the resolution. These resolutions are correct, and stay silent:
 
-* The later edit arrived while the caller was choosing. The resolution is concurrent to it, and the reply reports it.
+* The later event was stored while the caller was choosing. It may be about another field, or the last edit may win.
 * The caller has read the later event and left it out of its `ConcurrentVersions`, because it is about another field.
+  If the caller reads through another handle, that may be true of every event.
 * The last event has the same data as the resolution, so nothing is lost.
+
+So there are two signs of a mistake: the handle's query has not yet reached an event that was stored before it began, or
+the same resolution is already stored.
 """
 
 import logging
@@ -31,17 +35,18 @@ def overwritten_edit(
         resolution: the stored resolution.
         between: the events of the stream after the conflict and before the resolution.
         read: what the handle had observed before it wrote the resolution.
-        queried_at: the last position of the journal when the handle began its last query.
+        queried_at: the last position of the journal when the handle began its last query; 0 if it has made none.
     """
     later = [record for record in between if all(record.version.descends(each.version) for each in conflict)]
     if not later or later[-1].data == resolution.data:
         return None
     classes = {type(record.data) for record in (*conflict, resolution)}
     for record in later:
-        is_race = record.position > queried_at and not resolution.version.descends(record.version)
-        # A caller that picks the events of one field would not leave out an event that equals its own choice.
-        is_left_out = read.descends(record.version) and record.data != resolution.data
-        if type(record.data) in classes and not is_race and not is_left_out:
+        was_stored = record.position <= queried_at
+        is_unread = was_stored and not read.descends(record.version) and type(record.data) in classes
+        # An equal event that is concurrent to the resolution, and came after the query, is a race of two resolvers.
+        is_repeated = record.data == resolution.data and (was_stored or resolution.version.descends(record.version))
+        if is_unread or is_repeated:
             return later[-1]
     return None
 

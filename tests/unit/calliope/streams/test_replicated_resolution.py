@@ -219,3 +219,38 @@ async def test_a_later_event_about_something_else_is_no_overwritten_edit(memory_
     records = await rome.records(until=None if is_read else 2).run_collect()
     await ConcurrentVersions(records[:2]).resolve(rome, Paid(2))
     assert not caplog.messages
+
+
+@pytest.mark.parametrize("follows", ["journal", "observed"])
+@pytest.mark.parametrize("editor", ["rome", "paris"])
+async def test_an_event_that_is_stored_after_the_query_may_be_about_another_field(
+    memory_journal, caplog, follows, editor
+):
+    await conflict_in(memory_journal)
+    rome = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows=follows)
+    latest = ConcurrentVersions(await rome.records().run_collect())
+    await edit(memory_journal, Paid(100), editor)
+    await latest.resolve(rome, Paid(2))
+    assert not caplog.messages
+
+
+async def test_a_handle_that_only_writes_cannot_know_what_the_caller_has_left_out(memory_journal, caplog):
+    await conflict_in(memory_journal)
+    await edit(memory_journal, Paid(100))
+    records = await memory_journal.records(event_type=OrderEvent).run_collect()
+    rome = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows="journal")
+    await ConcurrentVersions(records[:2]).resolve(rome, Paid(2))
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize("follows", ["journal", "observed"])
+async def test_a_handle_that_only_writes_warns_if_it_repeats_a_resolution_after_an_edit(
+    memory_journal, caplog, follows
+):
+    await conflict_in(memory_journal)
+    latest = await latest_of(memory_journal)
+    await run_resolver(memory_journal, follows)
+    await edit(memory_journal, Paid(3))
+    berlin = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="berlin", follows=follows)
+    await latest.resolve(berlin, Paid(2))
+    assert "overwrites the later event 4" in caplog.text

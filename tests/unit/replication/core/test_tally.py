@@ -140,3 +140,15 @@ def test_a_short_wait_can_end_before_a_longer_one_for_the_same_log(anna):
     wait_for(anna, "all", 1, "all")
     anna.hear("ben", Acknowledgement(vector(anna=1)))
     assert said_to(anna) == ["two"]
+
+
+@pytest.mark.parametrize("replicas", [1, 2, "majority", 4, "all", 6])
+def test_the_short_logs_of_a_vector_are_those_with_too_few_holders(anna, replicas):
+    anna.hear("ben", digest("ben", vector(anna=1, ben=2, carla=1)))
+    anna.hear("carla", digest("carla", vector(anna=1, ben=1, carla=1)))
+    anna.hear("dora", digest("dora", vector(anna=1, dora=1)))
+    wanted = vector(anna=1, ben=2, carla=1, dora=2)
+    holder_counts = {"anna~1": 4, "ben~1": 1, "carla~1": 2, "dora~1": 0}
+    assert {log_id: len(anna.core.holders(log_id, number)) for log_id, number in wanted.items()} == holder_counts
+    short = {log_id for log_id, count in holder_counts.items() if count < required(replicas, 5)}
+    assert set(anna.core.short_logs(wanted, replicas)) == short

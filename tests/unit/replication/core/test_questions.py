@@ -41,7 +41,8 @@ def test_repeated_answers_from_one_replica_count_once():
     answer = Answer("anna", question.number, "ben", vector())
     anna.hear("ben", answer, answer)
     assert said_to(anna) == []
-    assert anna.core.give_up("read") == {"anna", "ben"}
+    assert anna.core.answerers("read") == {"anna", "ben"}
+    anna.core.give_up("read")
 
 
 def test_a_read_does_not_wait_for_answers_beyond_its_quorum():
@@ -213,3 +214,12 @@ def test_the_time_of_the_next_tick_costs_nothing_for_each_open_question(monkeypa
     ask(anna, "first", 2)
     monkeypatch.delattr(Tally, "short_inquiries")
     assert anna.core.next_tick == anna.now + 1
+
+
+def test_a_commit_or_an_answer_checks_no_other_inquiry_that_lacks_answers(monkeypatch):
+    anna = Replica().meet("ben")
+    asked = [ask(anna, str(number), 2)[0] for number in range(100)]
+    checked, is_short = set(), Tally.is_short
+    monkeypatch.setattr(Tally, "is_short", lambda tally, each: checked.add(each.token) or is_short(tally, each))
+    anna.write().hear("ben", Answer("anna", asked[7].number, "ben", vector()))
+    assert said_to(anna) == [*checked] == ["7"]

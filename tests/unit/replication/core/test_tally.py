@@ -116,13 +116,16 @@ def test_no_replica_holds_an_entry_of_an_unknown_log(anna):
 def test_a_cancelled_wait_is_not_reported_as_finished(anna):
     wait_for(anna, "given up", 1, 2)
     wait_for(anna, "patient", 1, 2)
-    assert anna.core.give_up("given up") == {"anna"}
+    anna.core.give_up("given up")
     anna.hear("ben", Acknowledgement(vector(anna=1)))
     assert said_to(anna) == ["patient"]
 
 
 def test_cancelling_an_unknown_wait_does_nothing(anna):
-    assert anna.core.give_up("never heard of") == {"anna"}
+    wait_for(anna, "patient", 1, 2)
+    anna.core.give_up("never heard of")
+    anna.hear("ben", Acknowledgement(vector(anna=1)))
+    assert said_to(anna) == ["patient"]
 
 
 def test_a_wait_for_entries_of_two_logs_is_cancelled_for_both(anna):
@@ -152,3 +155,14 @@ def test_the_short_logs_of_a_vector_are_those_with_too_few_holders(anna, replica
     assert {log_id: len(anna.core.holders(log_id, number)) for log_id, number in wanted.items()} == holder_counts
     short = {log_id for log_id, count in holder_counts.items() if count < required(replicas, 5)}
     assert set(anna.core.short_logs(wanted, replicas)) == short
+
+
+def test_waits_end_by_their_entries_in_whatever_order_they_began(anna):
+    anna.write().write()
+    for token, number in [("third", 3), ("first", 1), ("given up", 2), ("second", 2)]:
+        wait_for(anna, token, number, 2)
+    anna.core.give_up("given up")
+    anna.hear("ben", Acknowledgement(vector(anna=2)))
+    assert said_to(anna) == ["first", "second"]
+    anna.hear("ben", Acknowledgement(vector(anna=3)))
+    assert said_to(anna) == ["third"]

@@ -87,10 +87,12 @@ class Intake:
             taken.append(entry)
         if taken:
             effects.persist.append(Receive(link.peer, tuple(taken)))
-        elif (
-            not self._settings.ordered and not effects.refuse and link.peer in self._neighbours and not link.has_to_ask
-        ):
-            self._gossip.acknowledge(link, effects)  # we have all of them: our acknowledgement was lost
+        elif not effects.refuse and link.peer in self._neighbours and not link.has_to_ask:
+            # We have all of them. Either our acknowledgement was lost, or another peer was faster and this one has got
+            # none. It may be the writer, and wait for a quorum.
+            may_lack_acknowledgement = not self._settings.ordered or link.told.vector != self._holdings.vector
+            if may_lack_acknowledgement:
+                self._gossip.acknowledge(link, effects)
 
     def failed(self) -> None:
         """Ask all peers to begin again, because entries could not be stored, and so none of those behind them."""

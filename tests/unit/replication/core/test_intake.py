@@ -29,6 +29,13 @@ def test_a_duplicate_is_ignored():
     assert anna.refused == []
 
 
+def test_a_writer_gets_one_acknowledgement_although_another_peer_has_brought_its_entries_first():
+    anna = Replica().meet("ben").meet("carla").hear("carla", Entries(entries("ben~1", 1, 2)))
+    anna.take_sent()
+    anna.hear("ben", Entries(entries("ben~1", 1, 1)), Entries(entries("ben~1", 2, 2)))
+    assert anna.take_sent() == [("ben", anna.acknowledgement(vector(ben=2)))]
+
+
 def test_a_duplicate_is_ignored_while_the_first_is_being_stored():
     anna = Replica().meet("ben").meet("carla")
     anna.is_slow = True

@@ -36,11 +36,10 @@ class SharedWait:
         self._is_over = True
         self._wakeup.set()
 
-    async def until_over(self, timeout: float) -> None:
-        """Return after `end`, or after `timeout` seconds."""
+    async def until_over(self, deadline: float) -> None:
+        """Return after `end`, or at a time of the event loop's clock."""
         if self._is_over:
             return
-        deadline = anyio.current_time() + timeout
         if self._first_deadline is None:
             await self._wait_as_first(deadline)
             return

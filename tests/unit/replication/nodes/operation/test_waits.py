@@ -20,6 +20,22 @@ async def test_a_wait_ends_if_the_journal_does_not_answer(cluster, monkeypatch):
             await b.wait_until_held("all")
 
 
+@in_virtual_time
+async def test_a_crowd_shares_its_reads_of_the_log(cluster, monkeypatch):
+    async def read_slowly(**options):
+        reads.append(options)
+        await anyio.sleep(0.001)
+        return await read_log(**options)
+
+    _, b = await cluster.form("ab")
+    reads, read_log = [], b.journal.store.read_log
+    monkeypatch.setattr(b.journal.store, "read_log", read_slowly)
+    async with anyio.create_task_group() as tasks:
+        for _ in range(50):
+            tasks.start_soon(b.wait_until_held, "all")
+    assert len(reads) == 2
+
+
 def entry_of_start(start: int):
     """Return an entry in the log of an earlier start of replica a. A thousand of them need several messages."""
     log_id, item = f"a~{start:08x}", Item("Noted", 1, msgspec.msgpack.encode(bytes(2_000)))

@@ -159,12 +159,13 @@ class Forks:
             for number, checksum in enumerate(each_checksum(run.checksums), run.first):
                 if not self._accepts(link, run.log_id, number, checksum, effects):
                     return False
-        for log_id in self._own_log.doubted if chunk.cursor == Cursor() else ():
+        for log_id in self._own_log.left if chunk.cursor == Cursor() else ():
             number = self._holdings.vector[log_id]
             if number < chunk.cut[log_id]:
-                if not _has_checksum(chunk, log_id, number):
+                if log_id in self._own_log.doubted and not _has_checksum(chunk, log_id, number):
                     self._cut_off(link.peer, Fork(log_id, number, self._ours(log_id, number)), effects)
                     return False
+                # Also without a doubt: the entries that this snapshot brings would look like unconfirmed ones of ours.
                 self._own_log.confirm(log_id, effects)
         if chunk.cursor == Cursor():
             self._warn_of_uncompared(link, chunk, effects)

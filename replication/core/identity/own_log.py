@@ -55,6 +55,11 @@ class OwnLog:
         self._claimants: dict[str, str] = {}  # by log, in this run
 
     @property
+    def left(self) -> list[str]:
+        """The logs that we have left because a peer knows more of them."""
+        return list(self._left)
+
+    @property
     def doubted(self) -> list[str]:
         """The logs that we have left, and of which only a checksum can show that our last entry is on their branch."""
         held = self._holdings.vector

@@ -102,3 +102,12 @@ def test_a_rolled_back_replica_reports_entries_that_nothing_can_confirm(restarts
         anna.do(anna.core.connected(anna.now, "ben"))
         anna.hear("ben", said)
     assert [*anna.hear("ben", SnapshotChunk(Cursor(), far, (), (), None)).core.forks] == reported
+
+
+def test_entries_that_a_snapshot_has_brought_back_need_no_confirmation():
+    anna, near, far = Replica().write(2).meet("ben", vector(anna=2)), vector(anna=4), vector(anna=900)
+    anna.hear("ben", replace(digest("ben", far), checksums=b"last"))
+    anna.meet("carla", near, floor=near)
+    anna.hear("carla", SnapshotChunk(Cursor(), near, (), (), None))
+    assert anna.held == near
+    assert not anna.hear("ben", SnapshotChunk(Cursor(), far, (), (), None)).core.forks

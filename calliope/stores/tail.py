@@ -2,9 +2,10 @@
 
 A live reader that has read everything up to a position asks the tail for later records. If the tail reaches back that
 far, the answer comes from memory without I/O; otherwise the reader reads pages from the store. So ten thousand live
-readers cost ten thousand small objects, and a commit wakes only the readers of the streams that it changed.
+readers cost ten thousand small objects, and a commit wakes only the readers that get one of its records.
 
-The tail keeps no list of readers: each waits on an event, which the next publication for its stream sets.
+The reader of a stream waits on an event, which the next publication for that stream sets. Readers that select by tag,
+type or prefix wait in `match_waits.py`.
 
 Invariant: `_batches` contains every record with a position in (_start, position], in order.
 Invariant: `_by_stream` has the records of `_batches` through the position `_indexed`, and no others.
@@ -19,6 +20,7 @@ import anyio
 
 from calliope.errors import JournalClosedError
 from calliope.runtime.setbacks import Setbacks
+from calliope.stores.match_waits import MatchWait, MatchWaits
 from calliope.stores.record import NO_ATTRIBUTES, Selection, StoredRecord, memory_of
 
 __all__ = ["TAIL_BYTES_MAX", "TAIL_RECORDS_MAX", "Tail"]
@@ -67,12 +69,13 @@ class Tail:
         self._record_count = 0
         self._byte_count = 0
         self._wakeups: dict[str | None, _Wakeup] = {}
+        self._match_waits = MatchWaits()
         self._closed = False
 
     @property
     def awaited(self) -> bool:
         """Whether a reader waits for records."""
-        return bool(self._wakeups)
+        return bool(self._wakeups or self._match_waits)
 
     def covers(self, position: int) -> bool:
         """Return whether the tail contains every record after a position."""
@@ -84,6 +87,14 @@ class Tail:
         records = self._records_after(position) if stream_id is None else self._stream_after(position, stream_id)
         return [record for record in records if selection.matches(record)]
 
+    def _at(self, position: int) -> StoredRecord | None:
+        """Return the record at a position, if the tail has it."""
+        for batch in reversed(self._batches):
+            if batch.records[0].position <= position:
+                record = batch.records[bisect_right(batch.records, position, key=_POSITION) - 1]
+                return record if record.position == position else None
+        return None
+
     def publish(self, records: Sequence[StoredRecord]) -> None:
         """Add the records that directly follow `position`, and wake the readers that wait for them."""
         if not records:
@@ -92,12 +103,14 @@ class Tail:
         self._batches.append(batch)
         self._record_count += len(batch.records)
         self._byte_count += batch.byte_count
-        self.position = batch.last_position
+        former, self.position = self.position, batch.last_position
         self._forget_oldest()
         if self._wakeups:
             self._wake([None])
         if self._wakeups:
             self._wake([record.stream_id for record in records])
+        if self._match_waits:
+            self._match_waits.publish(records, former)
 
     def reset(self, position: int) -> None:
         """Continue after a position without having the records before it; all readers then read from the store.
@@ -115,6 +128,7 @@ class Tail:
         self.setbacks.add(position)  # last: a thread that sees the setback must also see the new position
 
     def _continue_after(self, position: int) -> None:
+        self._match_waits.end_all(self.position)
         self._batches.clear()
         self._by_stream.clear()
         self._record_count = self._byte_count = 0
@@ -128,6 +142,7 @@ class Tail:
     def close(self) -> None:
         """Wake all waiting readers with an error. Nothing is published after this."""
         self._closed = True
+        self._match_waits.end_all(self.position)
         self._wake(list(self._wakeups))
 
     async def wait(self, stream_id: str | None) -> None:
@@ -139,18 +154,36 @@ class Tail:
         Raises:
             JournalClosedError: the journal is closed, so no record will come.
         """
-        if self._closed:
-            raise JournalClosedError("the journal was closed while a live reader waited")
         wakeup = self._wakeups.get(stream_id) or self._wakeups.setdefault(stream_id, _Wakeup())
         wakeup.waiting += 1
         try:
-            self.check()  # no record would come
-            self._when_awaited()
+            self._begin_wait()
             await wakeup.event.wait()
         finally:
             wakeup.waiting -= 1
             if not wakeup.waiting and self._wakeups.get(stream_id) is wakeup:
                 del self._wakeups[stream_id]
+
+    async def _wait_for_match(self, selection: Selection, on_passed: Callable[[int], None]) -> MatchWait:
+        """Like `wait`, but sleep through all publications without a record that matches a selection.
+
+        The selection must have tags, types or a prefix. However the wait ends, also by a cancellation, `on_passed` gets
+        the position through which no record has matched.
+        """
+        wait = self._match_waits.join(selection)
+        try:
+            self._begin_wait()
+            await wait.ended.wait()
+        finally:
+            self._match_waits.leave(wait)
+            on_passed(self.position if wait.passed is None else wait.passed)
+        return wait
+
+    def _begin_wait(self) -> None:
+        if self._closed:
+            raise JournalClosedError("the journal was closed while a live reader waited")
+        self.check()  # no record would come
+        self._when_awaited()
 
     def _wake(self, stream_ids: Iterable[str | None]) -> None:
         for stream_id in stream_ids:

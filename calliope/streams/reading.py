@@ -6,7 +6,7 @@ positions tell them apart, and the inlet awaits nothing between checking the tai
 Invariant: memory use is limited by one page, however long the stream is.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from operator import attrgetter
 from typing import Generic, Protocol, TypeVar
@@ -170,7 +170,11 @@ class Reading:
 
     def next_from_tail(self, position: int) -> Run:
         """Return the records that the tail has after a position, and move past them."""
-        found = self.store.tail.after(position, self.selection)
+        tail = self.store.tail
+        return self.next_among(tail.after(position, self.selection), tail.position)
+
+    def next_among(self, found: Sequence[StoredRecord], through: int) -> Run:
+        """Return the unread ones of the matching records through a position, and move past them."""
         if self._last_position:  # numbers start again if the stream was deleted, positions do not
             after = max(self._last_position, self.after if self.selection.stream_id is None else 0)
             run = RecordRun([record for record in found if record.position > after])
@@ -178,7 +182,7 @@ class Reading:
             run = RecordRun([record for record in found if self.place_of(record) > self.after])
         self._step_behind(run)
         if self.selection.stream_id is None:  # so the later removal of other records does not concern this reader
-            self.after = max(self.after, self.store.tail.position)
+            self.after = max(self.after, through)
         return run
 
     def _step_behind(self, run: Run) -> None:
@@ -302,9 +306,25 @@ class LiveInlet(Generic[T]):
             return page.run
         run = RecordRun() if self._through == tail.position else self._reading.next_from_tail(self._through)
         self._through = tail.position
-        if not run:
-            await tail.wait(self._reading.selection.stream_id)
-        return run
+        return run or await self._wait()
+
+    async def _wait(self) -> Run:
+        """Wait for a commit that may concern this reader. Return its records, or none if they must still be read."""
+        tail, selection = self._reading.store.tail, self._reading.selection
+        if selection.stream_id is not None or not (selection.tags or selection.types or selection.prefix):
+            await tail.wait(selection.stream_id)
+            return RecordRun()
+        wait = await tail._wait_for_match(selection, self._pass)  # noqa: SLF001 - stores need not know it
+        # Other tasks have run since that commit. The store may have lost or deleted its records meanwhile.
+        if self._setbacks < len(tail.setbacks) or not tail.covers(self._through):
+            return RecordRun()
+        self._through = wait.through
+        return self._reading.next_among(wait.records, wait.through)
+
+    def _pass(self, position: int) -> None:
+        """Move past records that do not match, so that neither their number nor their removal concerns this reader."""
+        self._through = position
+        self._reading.after = max(self._reading.after, position)
 
 
 class StreamsInlet:

@@ -104,8 +104,9 @@ class SqliteLogReader:
     def states(self, prefix: str, after: str, limit: int, *, bodies: bool) -> list[StoredState]:
         """Return states; see `ReplicaStore.states`."""
         columns = "key, type_name, body, checksum" if bodies else "key, type_name"
-        rows = self._connection.execute(
-            f"SELECT {columns} FROM crdt_state WHERE key > ?1 AND key >= ?2 AND key < ?3 ORDER BY key LIMIT ?4",
+        rows = self._connection.execute(  # of two lower bounds, SQLite would seek one and scan up to the other
+            f"SELECT {columns} FROM crdt_state WHERE key >= max(?1, ?2) AND key != ?1 AND key < ?3"
+            " ORDER BY key LIMIT ?4",
             (after, prefix, text_behind(prefix) or b"", limit),  # SQLite sorts a blob after every text
         )
         if not bodies:

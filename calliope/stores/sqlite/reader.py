@@ -183,11 +183,11 @@ class SqliteReader:
 
     def streams(self, prefix: str, after: str, limit: int) -> list[StreamSummary]:
         """Return summaries of streams in the order of their ids."""
-        rows = self.connection.execute(
+        rows = self.connection.execute(  # of two lower bounds, SQLite would seek one and scan up to the other
             f"SELECT stream_id, kind, {HEAD_OF_STREAM} FROM stream"
             " WHERE stream_id IN (SELECT DISTINCT stream_id FROM stream"
-            " WHERE stream_id > ? AND stream_id >= ? AND stream_id < ?"
-            " ORDER BY stream_id LIMIT ?) ORDER BY stream_id, kind",
+            " WHERE stream_id >= max(?1, ?2) AND stream_id != ?1 AND stream_id < ?3"
+            " ORDER BY stream_id LIMIT ?4) ORDER BY stream_id, kind",
             (after, prefix, text_behind(prefix) or b"", limit),  # SQLite sorts a blob after every text
         )
         return [

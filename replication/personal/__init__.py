@@ -2,3 +2,13 @@
 
 `calliope.shared_keys` has the protocol.
 """
+
+import typing
+
+from crdts.on_demand import offer as _offer
+
+if typing.TYPE_CHECKING:
+    from replication.personal.confirming import Confirming as Confirming
+
+# It loads the projections, which a node without personal data does not need.
+_offer(__name__, {".confirming": "Confirming"})

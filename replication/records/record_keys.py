@@ -13,7 +13,7 @@ from replication.records import form
 from replication.records.backend import Backend, Change, Insertion, Session
 from replication.records.classes import is_frozen
 from replication.records.errors import RecordNotFoundError, UnreadableRecordError
-from replication.records.following import is_absent, stored_in
+from replication.records.following import stored_in
 from replication.records.form import Plain
 from replication.records.ids import drawn_id
 from replication.records.shape import Shape, reason_of
@@ -49,7 +49,7 @@ class RecordKeys(Generic[T]):
             value = await (session.read if session else self.backend.find)(self.key(id))
         except (UnreadableKeyError, MalformedStateError) as error:
             raise UnreadableRecordError(self.name, id, reason_of(error)) from error
-        return None if is_absent(value) else value
+        return None if form.is_absent(value) else value
 
     async def value(self, id: str, session: Session | None = None) -> ORMap[str]:
         """Return the CRDT of a record that must exist."""

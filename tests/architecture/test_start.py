@@ -47,6 +47,19 @@ def test_the_help_and_declarations_need_no_journal(start):
     assert 0 < len([name for name in loaded if name.partition(".")[0] in PACKAGES]) <= 35
 
 
+def test_a_node_does_not_load_the_domain():
+    loaded = printed_by("import sys; from replication import Node; print(*sys.modules)")
+    assert "replication.node" in loaded
+    assert [name for name in loaded if name.startswith("calliope.domain")] == []
+
+
+def test_the_command_that_lists_streams_does_not_load_a_node():
+    program = "from replication.commands.application import application; application.commands['streams']"
+    loaded = printed_by(f"import sys; {program}; print(*sys.modules)")
+    assert "replication.commands.output.key_notes" in loaded
+    assert "replication.node" not in loaded
+
+
 @pytest.mark.parametrize("module", public_modules())
 @pytest.mark.release_check(sample=18)
 def test_a_public_module_can_be_the_first_import(module):

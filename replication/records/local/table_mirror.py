@@ -12,8 +12,8 @@ from typing import Any
 
 import anyio
 
-from calliope.domain.reacting.activity import counted
 from calliope.errors import JournalClosedError
+from calliope.runtime.activity import counted
 from calliope.runtime.background_tasks import OwnedTasks
 from replication.keys.following.mirror import WRITING_AGAIN, Mirror
 from replication.node import Node

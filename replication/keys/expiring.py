@@ -15,7 +15,7 @@ applies to it. An update of an expired key deletes the key first, if most known 
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from heapq import heapify, heappop, heappush, nsmallest
@@ -36,9 +36,10 @@ from replication.errors import (
     UnconfirmedExpiryError,
     UnreadableKeyError,
 )
-from replication.keys.expiry_times import EXPIRY, Expiry, ExpiryTimes, as_expiry, expiry_in, register_of
-from replication.keys.following.following import Following
+from replication.keys.expiry_times import EXPIRY, REPLACED_MIN, Expiry, ExpiryTimes, expiry_in, register_of, times_in
+from replication.keys.following.time_changes import TimeChanges, by_register
 from replication.keys.key_space import KeySpace
+from replication.keys.names import KeyNames
 from replication.keys.writes.inheriting import Cluster
 from replication.keys.writes.newest_times import CATCHING_UP_SECONDS, NewestTimes
 from replication.keys.writes.requests import Request
@@ -68,9 +69,6 @@ DRIFT_SECONDS = 1.0
 AT_ONCE_MAX = 256
 """How many keys to delete at the same time. They share their commits."""
 
-REPLACED_MIN = 1024
-"""From how many planned deletions on those are dropped whose time was replaced."""
-
 T = TypeVar("T")
 
 _log = logging.getLogger(__name__)
@@ -82,7 +80,7 @@ class Expiring:
     Args:
         keys: the keys of the journal.
         updating: submits changes of keys.
-        following: follows the times that replicas set.
+        changes: tells which times have changed.
         clocks: the clocks of this machine and of its peers.
         clock: measures pauses.
         newest: catches up with the times that other replicas have set.
@@ -93,7 +91,7 @@ class Expiring:
         self,
         keys: KeySpace,
         updating: Updating,
-        following: Following,
+        changes: TimeChanges,
         clocks: Clocks,
         clock: Clock,
         newest: NewestTimes,
@@ -101,13 +99,13 @@ class Expiring:
     ) -> None:
         self._keys = keys
         self._updating = updating
-        self._following = following
+        self._time_changes = changes
         self._clocks = clocks
         self._times = ExpiryTimes(keys, clocks.now)
         self._clock = clock
         self._newest = newest
         self._cluster = cluster
-        self._registers: dict[str, dict[str, Any]] = {}
+        self._registers: dict[str, dict[str, Expiry]] = {}
         self._due: list[tuple[Expiry, str]] = []  # a heap
         self._kept_count = 0
         self._overdue: dict[str, Expiry] = {}  # expired keys that this replica could not delete by itself
@@ -283,33 +281,51 @@ class Expiring:
 
     async def _follow(self) -> None:
         while True:
-            inlet = self._following.prefix_inlet(EXPIRY)
+            watch = self._time_changes.open("")  # first, so that no change after the listing is missed
             try:
+                registers = KeyNames(self._keys.store, self._keys, self._times, EXPIRY)
+                while names := await registers.pull(1):
+                    await self._read(names)
                 while True:
-                    for update in await inlet.pull(1):
-                        for key in self._take(update.key, update.value):
-                            await self._tell_readers(key)
+                    await watch.wait()
+                    await self._keys.reach()
+                    with watch.taken() as reported:
+                        await self._read(reported)
             except JournalClosedError:
                 raise
             except JournalError as error:
                 _log.warning("the times at which keys expire cannot be read; retrying: %s", error)
             finally:
-                await inlet.aclose()
+                self._time_changes.drop(watch)
             await self._clock.sleep(LOOKING_SECONDS)
 
-    def _take(self, name: str, register: Crdt) -> list[str]:
-        """Take note of the times in a register, and return the overdue keys whose time has changed."""
+    async def _read(self, reported: Iterable[str]) -> None:
+        """Read the times of some keys, and all times of some registers; see `TimeChanges`."""
+        for name, named in by_register(reported).items():
+            state = await self._keys.state(name)
+            self._time_changes.note_read(state)
+            try:
+                state.check_readable()
+            except UnreadableKeyError:  # a caller that changes one of its keys gets this error
+                self._time_changes.note_incomplete(name)
+                continue
+            register = LWWMap(self._keys.log_id) if state.current is None else state.current.shown
+            for key in self._take(name, register, named):
+                await self._tell_readers(key)
+
+    def _take(self, name: str, register: Crdt, named: list[str] | None = None) -> list[str]:
+        """Take note of the times of some or all keys in a register; return the overdue keys whose time has changed."""
         if not isinstance(register, LWWMap):
             return []
-        former, current = self._registers.get(name, {}), register.value
-        self._registers[name] = current
-        changed = [key for key in {**former, **current} if former.get(key) != current.get(key) and type(key) is str]
+        times, current = self._registers.setdefault(name, {}), times_in(register, named)
+        changed = [key for key in named or {**times, **current} if times.get(key) != current.get(key)]
         for key in changed:
-            expiry = as_expiry(current.get(key))
-            if expiry is not None:
-                heappush(self._due, (expiry, key))
+            former = times.pop(key, None)
+            if key in current:
+                times[key] = current[key]
+                heappush(self._due, (current[key], key))
                 self._has_times.set()
-            if key in self._set_here and self._set_here[key][0] == as_expiry(former.get(key)):
+            if key in self._set_here and self._set_here[key][0] == former:
                 del self._set_here[key]
         if len(self._due) > max(REPLACED_MIN, 2 * self._kept_count):  # each renewal of a session leaves one behind
             self._due = [due for due in self._due if self._is_current(*due)]
@@ -320,7 +336,7 @@ class Expiring:
 
     def _is_current(self, expiry: Expiry, key: str) -> bool:
         """Return whether a key still has the time for which a deletion was planned."""
-        return as_expiry(self._registers.get(register_of(key), {}).get(key)) == expiry
+        return self._registers.get(register_of(key), {}).get(key) == expiry
 
     async def _wait(self, seconds: float) -> None:
         """Wait for some seconds, or until a time was set."""

@@ -6,7 +6,7 @@ entry is a time in seconds since 1970 UTC, and the id of the replica that set it
 Readers get no key whose time has passed. This changes no state, so a wrong clock misleads only its own readers.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -18,6 +18,9 @@ EXPIRY = "calliope:expiry:"
 
 REGISTERS_MAX = 256
 """Over how many keys the times are distributed, so that one change does not rewrite all of them."""
+
+REPLACED_MIN = 1024
+"""From this many entries on, a queue of times drops those that were replaced."""
 
 
 class Expiry(NamedTuple):
@@ -65,6 +68,14 @@ def expiry_in(register: Crdt, key: str) -> Expiry | None:
     """Return the expiry that a register has for a key, or None."""
     writes = register.writes(key) if isinstance(register, LWWMap) else []
     return as_expiry(writes[0].value) if writes else None
+
+
+def times_in(register: LWWMap[Any, Any], keys: Iterable[str] | None = None) -> dict[str, Expiry]:
+    """Return the expiries that a register has for some keys; None: for all keys."""
+    entries = register.value if keys is None else {key: register.get(key) for key in keys}
+    return {
+        key: expiry for key, entry in entries.items() if type(key) is str and (expiry := as_expiry(entry)) is not None
+    }
 
 
 def as_expiry(entry: Any) -> Expiry | None:

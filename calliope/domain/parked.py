@@ -22,6 +22,7 @@ from calliope.domain.reacting.partitions import Divisions
 from calliope.domain.receptors.events import ReceptorEvent, ReceptorParked
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
+from calliope.stores.tail import Tail
 
 
 class ParkedEvents:
@@ -33,6 +34,8 @@ class ParkedEvents:
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
+        self._logs: dict[str, FollowerLog] = {}  # kept, so that each decision reads only what is new in its log
+        self._tail: Tail | None = None  # identifies the opening of the journal during which they were read
 
     async def all(self) -> list[Parked]:
         """Return everything that is parked, in the order of positions."""
@@ -68,12 +71,20 @@ class ParkedEvents:
     async def _logs_with(self, parked: Parked) -> list[FollowerLog]:
         """Return the logs in which an event is parked; otherwise one that refuses the decision."""
         followers = _logs_of(parked.follower, await Divisions.of(self._journal))
-        logs = [FollowerLog.of(self._journal, follower) for follower in followers]
+        logs = [self._log_of(follower) for follower in followers]
         for log in logs:
             await log.load()
         if len(logs) == 1 and parked.position not in logs[0].known:  # an earlier version did not write it to the log
             await logs[0].record_parked(parked)
         return [log for log in logs if parked.position in log.parked] or logs[:1]
+
+    def _log_of(self, follower: str) -> FollowerLog:
+        tail = self._journal.store.tail
+        if tail is not self._tail:  # while the journal was closed, it may have been restored
+            self._tail, self._logs = tail, {}
+        if follower not in self._logs:
+            self._logs[follower] = FollowerLog.of(self._journal, follower)
+        return self._logs[follower]
 
     async def _former_commands(self) -> AsyncIterator[Parked]:
         """Yield the commands that are still parked and that an earlier version did not write to a log."""

@@ -32,6 +32,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.source import Source
 from calliope.journal import Journal
 from calliope.retention.ledger import may_be_removed
+from calliope.runtime.waking import SharedReads
 from calliope.streams.event_stream import EventStream
 
 _logger = logging.getLogger(__name__)
@@ -88,6 +89,10 @@ class FollowerLog:
         self._setbacks_known = 0
         self._left_out: list[Parked] = []
         self._decisions: dict[int, str] = {}  # the ids of the records that decided last about an event
+        self._loads = SharedReads[None]()
+        # These two name what `run_decisions` must look at, so that a decision costs the same however much is parked.
+        self._retried: set[int] = set()  # the positions of the parked events whose retry was requested
+        self._changed_processes: dict[str, None] = {}  # those whose first waiting event may be a held one
 
     @classmethod
     def of(cls, journal: Journal, follower: str) -> Self:
@@ -116,17 +121,21 @@ class FollowerLog:
 
     async def load(self) -> None:
         """Read the records since the last call; after a setback, all of them."""
+        await self._loads.latest(self._load)
+
+    async def _load(self) -> None:
         setbacks = self._journal.store.tail.setbacks
         if (known := len(setbacks)) != self._setbacks_known:
             self._setbacks_known, self._seen, self.started_at = known, 0, None
             for facts in (self.known, self.parked, self.skipped, self._left_out, self._decisions):
                 facts.clear()
             self.held, self.waiting, self.recovered = {}, {}, {}
+            self._retried, self._changed_processes = set(), {}
         async for record in self._stream.records(self._seen):
             if known == len(setbacks):
                 self._note(record)
         if known != len(setbacks):
-            await self.load()
+            await self._load()
 
     async def start_at(self, position: int) -> int:
         """Record the position after which the follower starts; return the first one ever recorded, which counts."""
@@ -247,13 +256,15 @@ class FollowerLog:
         while not stop.requested:
             # Recording an outcome also reads the decisions that came meanwhile, so they must end the next wait.
             seen = self._seen
-            for position in list(self.parked):
+            for position in sorted(self._retried):
                 parked = self.parked.get(position)
                 if parked is not None and parked.is_retried and not stop.requested:
                     await retry(parked)
-            for process_id in list(self.waiting):
+            for process_id in list(self._changed_processes):
                 while (held := self.held.get(min(self.waiting.get(process_id, [0])))) and not stop.requested:
                     await retry(held)
+                if not stop.requested:
+                    self._changed_processes.pop(process_id, None)
             while self._left_out and skip is not None:
                 await skip(self._left_out[0])
                 del self._left_out[0]  # not the last one: more may have been added meanwhile
@@ -291,6 +302,7 @@ class FollowerLog:
                 self._decisions[position] = record.id
                 if position in self.parked:
                     self.parked[position] = replace(self.parked[position], is_retried=True)
+                    self._retried.add(position)
             case EventRecovered(position):
                 self._decisions[position] = record.id
                 if (parked := self._remove(position)) is not None and parked.process_id:
@@ -322,11 +334,14 @@ class FollowerLog:
         )
         if event.process_id:
             self.waiting.setdefault(event.process_id, set()).add(position)
+            self._changed_processes[event.process_id] = None
 
     def _remove(self, position: int) -> Parked | None:
+        self._retried.discard(position)
         parked = self.parked.pop(position, None) or self.held.pop(position, None)
         if parked is not None and parked.process_id:
             self.waiting[parked.process_id].remove(position)
+            self._changed_processes[parked.process_id] = None
             if not self.waiting[parked.process_id]:
-                del self.waiting[parked.process_id]
+                del self.waiting[parked.process_id], self._changed_processes[parked.process_id]
         return parked

@@ -19,7 +19,7 @@ THIRD_PARTY = {
 ON_DEMAND = [
     "calliope", "calliope.domain", "calliope.flow", "calliope.inspection", "calliope.personal", "calliope.retention",
     "calliope.stores.memory", "calliope.stores.sqlite", "crdts", "crdts.counters", "crdts.elements", "replication",
-    "replication.http_api", "replication.transports",
+    "replication.http_api", "replication.personal", "replication.records", "replication.transports",
 ]  # fmt: skip
 VAGUE = {"base", "common", "helper", "helpers", "impl", "misc", "shared", "types", "util", "utils"}
 

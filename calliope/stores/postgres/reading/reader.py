@@ -22,6 +22,7 @@ from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.stores.rows.event_rows import RowReaders
 from calliope.stores.rows.row_pages import cut, whole
 from calliope.stores.rows.snapshot_rows import snapshot_checksum
+from calliope.stores.rows.state_rows import text_behind
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage
 
@@ -125,11 +126,14 @@ class PostgresReader:
 
     def streams(self, prefix: str, after: str, limit: int) -> list[StreamSummary]:
         """Return summaries of streams in the order of their ids."""
+        # With `starts_with`, a plan that serves all prefixes would read on to the last stream.
+        behind = text_behind(prefix)
+        below = "" if behind is None else "AND stream_id < %(behind)s"
         rows = self._rows(
             f"SELECT stream_id, kind, {HEAD_OF_STREAM} FROM stream WHERE stream_id IN"
             " (SELECT DISTINCT stream_id FROM stream WHERE stream_id > %(after)s AND stream_id >= %(prefix)s"
-            " AND starts_with(stream_id, %(prefix)s) ORDER BY stream_id LIMIT %(limit)s) ORDER BY stream_id, kind",
-            {"after": after, "prefix": prefix, "limit": limit},
+            f" {below} ORDER BY stream_id LIMIT %(limit)s) ORDER BY stream_id, kind",
+            {"after": after, "prefix": prefix, "behind": behind, "limit": limit},
         )
         return list(map(_summary, rows))
 

@@ -1,0 +1,136 @@
+"""`Shape`: all of a `Tree` but its values. It has the placements and strikes, and derives the outline from them.
+
+A placement that arrives late waits until the tree is read. So a device that returns with a thousand moves causes one
+replay, not a thousand.
+
+Copies of a tree share one shape until one of them changes it. Invariant: the placements and strikes of a shared shape
+never change. Reading may still replay them, and the copies may be in several threads, so a lock guards the replay.
+"""
+
+from collections.abc import Collection
+from threading import Lock
+from typing import Self
+
+from crdts.causality.packed_dots import Join, ReplicaTable
+from crdts.stamps import Stamp, joined
+from crdts.trees.outline import Outline, stand_in
+from crdts.trees.placements import Placement, Replay, Saw, Strike
+
+_replaying = Lock()  # one for all shapes, so that a tree can be pickled
+
+
+class Shape:
+    """The places of a tree's nodes.
+
+    Attributes:
+        placements: Every placement that no reset or `tidy` has removed.
+        strikes: The strikes of some of these.
+        highest: The highest time among them.
+        is_shared: Whether several trees may have this shape. Then change only a `copy`.
+    """
+
+    __slots__ = (
+        "_is_current",
+        "_newly_struck",
+        "_of_node",
+        "_outline",
+        "_replay",
+        "_waiting",
+        "highest",
+        "is_shared",
+        "placements",
+        "strikes",
+    )
+
+    def __init__(self, placements: dict[Stamp, Placement], strikes: dict[Stamp, Strike]) -> None:
+        self.placements = placements
+        self.strikes = {stamp: strike for stamp, strike in strikes.items() if stamp in placements}
+        self.highest = max(placements, default=(0,))[0]
+        self.is_shared = False
+        self._replay, self._outline = Replay(), Outline()
+        self._waiting = list(placements.values())
+        self._newly_struck: list[str] = []
+        self._is_current = not placements
+        self._of_node: dict[str, tuple[Stamp, ...]] | None = None  # made for the first deletion
+
+    def copy(self) -> Self:
+        """Return a copy of a shared shape that can be changed."""
+        twin = type(self)({}, {})
+        twin._outline, twin._replay = self.outline().copy(), self._replay.copy()
+        twin.placements, twin.strikes, twin.highest = self.placements.copy(), self.strikes.copy(), self.highest
+        twin._of_node = None if self._of_node is None else self._of_node.copy()
+        return twin
+
+    def outline(self) -> Outline:
+        """Return the outline, after all placements and strikes have taken effect."""
+        if not self._is_current:
+            with _replaying:
+                self._catch_up()
+        return self._outline
+
+    def replay(self) -> Replay:
+        """Return the replay of all placements."""
+        self.outline()
+        return self._replay
+
+    def add(self, placement: Placement, *, is_checked: bool) -> None:
+        """Add a placement. `is_checked` says that it closes no cycle in the present outline."""
+        stamp, node = placement.stamp, placement.node
+        if self.placements.setdefault(stamp, placement) is not placement:  # only a forged operation repeats a stamp
+            return
+        if self._of_node is not None:
+            self._of_node[node] = (*self._of_node.get(node, ()), stamp)
+        is_newest = stamp[0] > self.highest
+        if is_newest:
+            self.highest = stamp[0]
+        if is_checked and is_newest and self._is_current:
+            self._replay.append(placement)
+            self._outline.put(placement)
+        else:
+            self._waiting.append(placement)
+            self._is_current = False
+
+    def strike(self, nodes: Collection[str], strike: Strike, saw: Saw) -> None:
+        """Strike those placements of some nodes that a deletion has seen."""
+        of_node = self._of_node = self._by_node() if self._of_node is None else self._of_node
+        for node in nodes:
+            for stamp in of_node.get(node, ()):
+                if saw(stamp[1], stamp[2]):
+                    self.strikes[stamp] = max(strike, self.strikes.get(stamp, strike))
+                    self._newly_struck.append(node)
+                    self._is_current = False
+
+    def without(self, stamps: Collection[Stamp]) -> Self:
+        """Return the shape without some placements."""
+        if not stamps:
+            return self
+        return type(self)({stamp: each for stamp, each in self.placements.items() if stamp not in stamps}, self.strikes)
+
+    def joined(self, other: Self, join: Join, table: ReplicaTable) -> Self:
+        """Return the join with another shape."""
+        placements = other.placements if join.is_copy else joined(self.placements, other.placements, join, table)
+        if not self.placements and len(placements) == len(other.placements):
+            other.is_shared = True
+            return other
+        strikes = {stamp: max(strike, self.strikes.get(stamp, strike)) for stamp, strike in other.strikes.items()}
+        return type(self)(placements, self.strikes | strikes)
+
+    def _by_node(self) -> dict[str, tuple[Stamp, ...]]:
+        stamps: dict[str, list[Stamp]] = {}
+        for stamp, placement in self.placements.items():
+            stamps.setdefault(placement.node, []).append(stamp)
+        return {node: tuple(own) for node, own in stamps.items()}
+
+    def _catch_up(self) -> None:
+        changed = self._replay.insert(self._waiting) + self._newly_struck
+        current, strikes = self._replay.current, self.strikes
+        places = {}
+        for node in changed:
+            if (placement := current.get(node)) is not None:
+                strike = strikes.get(placement.stamp) if strikes else None
+                places[node] = placement, None if strike is None else strike[0]
+            elif node in self._outline.places:  # late placements have made all of its own close cycles
+                places[node] = stand_in(node), True
+        self._outline.put_all(places)
+        self._waiting, self._newly_struck = [], []
+        self._is_current = True  # last: other threads read it without the lock

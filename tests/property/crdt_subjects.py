@@ -13,16 +13,19 @@ from crdts.lww_map import LWWMap
 from crdts.maps import ORMap
 from crdts.or_list import ORList
 from crdts.registers import LWWRegister, MVRegister
+from crdts.rich_text import RichText
 from crdts.sequence import RGA
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
-from crdts.testing import REFUSALS, Command
+from crdts.testing import REFUSALS, Command, History
 from crdts.text import Text
+from crdts.tree import Tree
 from tests.data.stored.write_typed_values import ELEMENTS, VALUE
 from tests.property.choices import Choices
 from tests.property.crdt_specifications import (
     SPECIFICATIONS,
     Specification,
     bounded_counter,
+    inside,
     item_list,
     lww_map,
     moved_elements,
@@ -31,6 +34,8 @@ from tests.property.crdt_specifications import (
     or_set,
     set_text,
 )
+from tests.property.rich_text_model import rich_text
+from tests.property.tree_model import tree
 
 Commands = Callable[[Choices, Any], Command]
 """Chooses a command for a replica."""
@@ -184,6 +189,48 @@ def edits_in_nested_map(choices: Choices, replica: Any) -> Command:
     return Command("remove", ("m",))
 
 
+def tree_edits(choices: Choices, replica: Any, key: str | None = None) -> Command:
+    """Edits of a tree of sets. It has few names, so that replicas often add, move and delete the same nodes."""
+    nodes = [row["id"] for row in (replica.value if key is None else replica.value.get(key, []))]
+    method = choices.pick(["add"] * 6 + ["move"] * 7 + ["update"] * 2 + ["delete"] * 4 + ["clear"])
+    place = choices.pick([*nodes, *nodes, None]), choices.pick([None, 0, 1])
+    if method == "add" or not nodes:
+        return Command("add", (choices.pick("pqrstu"), *place))
+    node, change = choices.pick(nodes), (ORSet, Command("add", (new_element(replica),)))
+    return Command(method, {"move": (node, *place), "update": (node, *change), "delete": (node,), "clear": ()}[method])
+
+
+def formatting(choices: Choices, replica: Any, key: str | None = None) -> Command:
+    """Edits of a text, or marks: "bold" and "colour" grow, "link" does not."""
+    delta = replica.value if key is None else replica.value.get(key, [])
+    size = sum(len(piece["insert"]) for piece in delta)
+    method = choices.pick(["insert"] * 7 + ["mark"] * 8 + ["delete"] * 4 + ["clear"])
+    start = choices.between(0, size)
+    if method == "insert" or start == size:
+        return Command("insert", (start, new_text(replica, choices.between(1, 4))))
+    count = choices.between(1, size - start)
+    if method == "mark":
+        name, value = choices.pick(["bold", "link", "colour"]), choices.pick([1, None, 2])
+        if name == "link":  # a command has no keyword arguments
+            return Command("_mark", (start, start + count, {name: (value, False)}))
+        return Command("mark", (start, start + count, name, value))
+    return Command("delete", (start, min(count, 3))) if method == "delete" else Command("clear")
+
+
+def in_map(crdt_type: type[Any], edits: Callable[..., Command], model: Specification) -> Subject:
+    """Return the subject of a type under a key that is sometimes removed."""
+
+    def commands(choices: Choices, replica: Any) -> Command:
+        if choices.below(15) == 14:
+            return Command("remove", ("k",))
+        return Command("update", ("k", crdt_type, edits(choices, replica, "k")))
+
+    def specification(h: History) -> Callable[[Any], bool]:
+        return lambda value: model(inside(h, "k", crdt_type))(value.get("k", []))
+
+    return Subject(ORMap, commands, specification, (*REFUSALS, ValueError))
+
+
 COMMANDS: dict[type[Any], Commands] = {
     GCounter: one_of(command("increment", amounts), command("increment"), clear),
     PNCounter: one_of(*counts, clear),
@@ -228,6 +275,10 @@ SUBJECTS = {
     "ORSet of typed values": Subject(ORSet, typed_sets, lambda h: or_set(h.uncleared())),
     "LWWMap of typed values": Subject(LWWMap, typed_maps, lww_map),
     "ORList": Subject(ORList, item_edits, item_list),
+    "Tree": Subject(Tree, tree_edits, tree, refusals=(*REFUSALS, ValueError)),
+    "ORMap of a Tree": in_map(Tree, tree_edits, tree),
+    "RichText": Subject(RichText, formatting, rich_text),
+    "ORMap of a RichText": in_map(RichText, formatting, rich_text),
     "Text that is set as a whole": Subject(ORMap, text_settings, set_text),
     "ORMap of clashing types": Subject(ORMap, clashing, or_map, refusals=(*REFUSALS, TypeError)),
 }

@@ -18,7 +18,9 @@ from crdts.runs.moves import Moves
 from crdts.sequence import RGA
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
 from crdts.testing import Discrepancy
+from crdts.rich_text import RichText
 from crdts.text import Text
+from crdts.tree import Tree
 from tests.property.crdt_subjects import SUBJECTS
 from tests.property.crdt_walks import check_as_a_user, check_plans
 
@@ -229,6 +231,28 @@ class ShortText(Text):
         return super().delete(index, max(1, count - 1))
 
 
+class GreedyTree(Tree):
+    """A deletion also takes a node that was moved concurrently."""
+
+    __slots__ = ()
+
+    def _effect(self, action, argument, operation):
+        super()._effect(action, argument, operation)
+        if action == "delete":
+            self._own_shape().strike(argument[0], (True, *operation.dot), lambda *_: True)
+
+
+class FirstComeRichText(RichText):
+    """The mark that arrives last wins."""
+
+    __slots__ = ()
+
+    def _effect(self, action, argument, operation):
+        if action == "mark":
+            argument = (argument[0], *((self._highest + 1, *mark[1:]) for mark in argument[1:]))
+        super()._effect(action, argument, operation)
+
+
 MUTANTS = [
     AddingGCounter,
     OneSidedPNCounter,
@@ -254,6 +278,8 @@ MUTANTS = [
     HauntedORList,
     FirstComeText,
     ShortText,
+    GreedyTree,
+    FirstComeRichText,
 ]
 
 STORY_LINES_MAX = 15
@@ -272,6 +298,8 @@ LONG_HUNTS = {
     HastyMVRegister,
     ShortText,
     HauntedORMap,
+    GreedyTree,
+    FirstComeRichText,
 }
 """Those that take seconds."""
 

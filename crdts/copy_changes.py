@@ -1,4 +1,4 @@
-"""The changes between two copies of a map or list, found by identity first.
+"""The changes between two copies of a map, list or tree, found by identity first.
 
 Copies share the entries that have not changed (`crdts.map_entries`). This module finds the other entries without a step
 in Python for each key, and passes only them to `crdts.value_changes`.
@@ -9,7 +9,7 @@ Invariant: the result equals that of `changes_between` for the whole values, in 
 
 from collections.abc import Callable, Iterator
 from itertools import compress, count, filterfalse, islice
-from operator import is_not
+from operator import is_not, itemgetter
 from typing import Any
 
 from crdts.causality.wire import encode
@@ -20,7 +20,8 @@ from crdts.lww_map import LWWMap
 from crdts.map_entries import Entries, shown_in
 from crdts.maps import ORMap
 from crdts.or_list import ITEMS, ORList
-from crdts.value_changes import ValueChange, _changes, _changes_of_map
+from crdts.tree import Tree
+from crdts.value_changes import ValueChange, _changes, _changes_of_children, _changes_of_map
 
 Path = tuple[Any, ...]
 
@@ -32,6 +33,8 @@ def shares_parts(value: CrdtType) -> bool:
 
 def is_empty(value: Any) -> bool:
     """Return whether a value for which `shares_parts` holds is empty, without reading all of it."""
+    if type(value) is Tree:
+        return not value
     if type(value) is ORList:
         return not any(map(value._held_part(ITEMS)._has, value._names()))
     return not any(map(value._has, value._stores()[0]))
@@ -67,6 +70,10 @@ def _differences_of_maps(path: Path, before: ORMap[Any], after: ORMap[Any]) -> I
         return
     old = {shown: shown_in(before._entries[key]) for shown, key in _in_order_of_value(before, keys)}
     new = {shown: shown_in(after._entries[key]) for shown, key in _in_order_of_value(after, keys)}
+    yield from _differences_of_parts(path, old, new)
+
+
+def _differences_of_parts(path: Path, old: dict[Any, CrdtType], new: dict[Any, CrdtType]) -> Iterator[ValueChange]:
     removed = {key: part.value for key, part in old.items() if key not in new}
     added = {key: part.value for key, part in new.items() if key not in old}
     if removed or added:
@@ -86,10 +93,30 @@ def _differences_of_lists(path: Path, before: ORList[Any], after: ORList[Any]) -
         yield ValueChange((*path, start), removed, added)
 
 
+def _differences_of_trees(path: Path, before: Tree, after: Tree) -> Iterator[ValueChange]:
+    old, new = before._shape.outline().children, after._shape.outline().children
+    parents = [] if old is new else _unshared_keys(old, new)
+    names = ({parent: tuple(map(itemgetter(1), side.get(parent, ()))) for parent in parents} for side in (old, new))
+    changes = list(_changes_of_children(path, *names))
+    yield from changes
+    # A node that is hidden or shown again keeps its entry, but is among the children that have changed.
+    moved = {node for change in changes for node in (*change.removed, *change.added)}
+    nodes = sorted(moved.union(_unshared_keys(before._parts._entries, after._parts._entries)))
+    yield from _differences_of_parts((*path, "values"), _values_of(before, nodes), _values_of(after, nodes))
+
+
+def _values_of(tree: Tree, nodes: list[str]) -> dict[str, CrdtType]:
+    """Return the CRDTs of those nodes that a tree shows with a value. An empty register counts as none."""
+    entries = tree._parts._entries
+    parts = {node: shown_in(entries[node]) for node in nodes if node in entries and node in tree}
+    return {node: part for node, part in parts.items() if type(part) in _COMPARISONS or part.value is not None}
+
+
 _COMPARISONS: dict[type, Callable[[Path, Any, Any], Iterator[ValueChange]]] = {
     LWWMap: _differences_of_lww_maps,
     ORMap: _differences_of_maps,
     ORList: _differences_of_lists,
+    Tree: _differences_of_trees,
 }
 
 

@@ -1,11 +1,13 @@
-"""The plain forms of a `RichText`. Its actions are those of a `Text`, with these differences:
+"""The plain forms of a `RichText`.
+
+Its actions are those of a `Text`, with these differences:
 
     mark   an insertion or None, and then marks: a time, a name, a value, the two characters with the anchors, and
            whether it grows. A character is its counter, its offset and, unless it is that of the operation, its replica
     tidy   the stamps of marks, and what a `Text` would have; or nothing
 
-A state has the runs of a `Text`, columns (`crdts.columns`) for the times, dots and names of the marks, and a row with the
-rest of each mark. There a character is its dot and its offset.
+A state has the runs of a `Text`, columns (`crdts.columns`) for the times, dots and names of the marks, and a row with
+the rest of each mark. There a character is its dot and its offset.
 """
 
 from collections.abc import Callable, Mapping

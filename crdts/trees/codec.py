@@ -6,8 +6,8 @@
     tidy        the stamps of placements, the nodes whose values go, and the waste of other values; or nothing
 
 A state has a column (`crdts.columns`) for each part of the placements: times, dots, nodes, parents and positions. The
-name with the number 0 stands for the top. Two more columns have the indexes of the struck placements, and for each twice
-the dot of its deletion, plus 1 if the node itself was deleted. Last is the map of values, by the numbers of the names.
+name with the number 0 stands for the top. Two more columns have the indexes of the struck placements, and for each
+twice the dot of its deletion, plus 1 if the node itself was deleted. Last are the values, by the numbers of the names.
 """
 # ruff: noqa: SLF001 - a tree drives the map in it by the parts that its author writes
 

@@ -6,6 +6,7 @@ replay, not a thousand.
 Copies of a tree share one shape until one of them changes it. Invariant: the placements and strikes of a shared shape
 never change. Reading may still replay them, and the copies may be in several threads, so a lock guards the replay.
 """
+# ruff: noqa: SLF001 - `copy` fills another object of its class
 
 from collections.abc import Collection
 from threading import Lock

@@ -4,9 +4,7 @@ A character beyond U+FFFF, such as an emoji, is one character and two UTF-16 uni
 """
 
 from collections.abc import Iterator, Sequence
-from functools import reduce
 from itertools import groupby
-from operator import getitem
 from typing import Any, Literal
 
 from crdts import ValueChange
@@ -50,14 +48,52 @@ def in_characters(text: str, arguments: list[Any]) -> list[Any]:
     return [index, *arguments[1:]]
 
 
+def range_in_characters(text: str, arguments: list[Any]) -> list[Any]:
+    """Do `in_characters` for arguments that begin with a start and a stop."""
+    return [characters_in(text, each) if type(each) is int else each for each in arguments[:2]] + arguments[2:]
+
+
+def delta_in_characters(text: str, arguments: list[Any]) -> list[Any]:
+    """Do `in_characters` for arguments that begin with a delta. What is no valid step stays, and is refused later."""
+    if not isinstance(arguments[0], tuple):
+        return arguments
+    steps, units, characters = [], 0, 0
+    for step in arguments[0]:
+        kind = "retain" if isinstance(step, dict) and "retain" in step else "delete"
+        if isinstance(step, dict) and type(step.get(kind)) is int and step[kind] > 0:
+            units += step[kind]
+            start, characters = characters, characters_in(text, units)
+            steps.append({**step, kind: characters - start})
+        else:
+            steps.append(step)
+    return [steps, *arguments[1:]]
+
+
 def in_units(changes: Sequence[ValueChange], value: Any) -> list[ValueChange]:
     """Return the changes that led to a value, with their indexes into texts counted in UTF-16 units."""
     converted: list[ValueChange] = []
     for keys, group in groupby(changes, lambda change: change.path[:-1] if change.path else None):
-        part = None if keys is None else reduce(getitem, keys, value)
+        part = None if keys is None else _changed_part(value, keys)
         found = list(group)
         converted += _edits_in_units(found, part) if isinstance(part, str) else found
     return converted
+
+
+def _changed_part(value: Any, keys: tuple[Any, ...]) -> Any:
+    """Return the part of a value to which the path of a change leads; None for the children in a tree."""
+    for key in keys:
+        if not isinstance(value, list):
+            value = value[key]
+        elif key == "values":  # no other list has a path through it
+            value = values_by_node(value)
+        else:
+            return None
+    return value
+
+
+def values_by_node(tree: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return the values in the `value` of a `Tree`, by the names of their nodes."""
+    return {row["id"]: row["value"] for row in tree}
 
 
 def _edits_in_units(edits: list[ValueChange], text: str) -> Iterator[ValueChange]:

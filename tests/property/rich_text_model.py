@@ -1,7 +1,7 @@
 """The specification of a `RichText` whose characters are all different, as a plain function of the visible history.
 
-A character begins with what grows from its left neighbour, and with what both neighbours have. Then the latest mark that
-covers it decides. A mark covers the characters that its writer selected, and those that were inserted between them
+A character begins with what grows from its left neighbour, and with what both neighbours have. Then the latest mark
+that covers it decides. A mark covers the characters that its writer selected, and those inserted between them
 concurrently. It covers none beyond the writer's neighbours of the selection. At its edges, either is allowed here.
 """
 

@@ -14,11 +14,11 @@ from crdts.lww_map import LWWMap
 from crdts.maps import ORMap
 from crdts.or_list import ORList
 from crdts.registers import LWWRegister, MVRegister
+from crdts.rich_text import RichText
 from crdts.runs.moves import Moves
 from crdts.sequence import RGA
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
 from crdts.testing import Discrepancy
-from crdts.rich_text import RichText
 from crdts.text import Text
 from crdts.tree import Tree
 from tests.property.crdt_subjects import SUBJECTS

@@ -1,8 +1,8 @@
 """The specification of a `Tree` whose values are sets, as a plain function of the visible history.
 
-Additions and moves happen in the order of their stamps, and one that would close a cycle is skipped. A node is dead if a
-deletion that had seen its last placement named it; or named an ancestor, and its parent is dead. It is shown unless it
-is dead and nothing below it is shown. Only the times of the stamps are taken from the operations.
+Additions and moves happen in the order of their stamps, and one that would close a cycle is skipped. A node is dead if
+a deletion that had seen its last placement named it; or named an ancestor, and its parent is dead. It is shown unless
+it is dead and nothing below it is shown. Only the times of the stamps are taken from the operations.
 """
 
 from collections.abc import Callable, Iterator

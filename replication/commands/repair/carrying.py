@@ -28,8 +28,10 @@ from crdts import (
     ORMap,
     ORSet,
     PNCounter,
+    RichText,
     RWSet,
     Text,
+    Tree,
     TwoPhaseSet,
 )
 from crdts.crdt_type import crdt_type
@@ -37,6 +39,9 @@ from crdts.elements import restored_item
 from crdts.maps import shown_at
 from crdts.or_list import ITEMS
 from crdts.runs.difference import edits_between
+from crdts.trees.values import ValuesOf
+from replication.commands.repair.carried_formats import attributes_in, insert_formatted, merge_formats
+from replication.commands.repair.carried_trees import copy_shape, deeds_in, merge_shape
 from replication.commands.repair.findings import as_json
 
 Actions = list[tuple[str, Any]]
@@ -213,19 +218,50 @@ class Carrier:
         ours, theirs = _by_entry(None if part.is_replaced else part.ours), _by_entry(part.theirs)
         named = [each[0] if action == "update" else each for action, each in part.ours or ()]
         for key in dict.fromkeys([*target, *source] if part.is_replaced else named):
-            path, shown = _at(part.path, key), shown_at(source, key) if key in source else None
-            if key in source and len(source.by_type(key)) > 1:
-                self._leave(path, "it has values of several types")
-                continue
-            if key in target and (shown is None or shown.type_name != shown_at(target, key).type_name):
-                if theirs(key) != []:
-                    self._leave(path, f"not {'removed' if shown is None else 'given another type'}: {_CHANGED}")
-                    continue
-                self._do(target.remove, key)
-            if shown is not None:
-                origin = part.origin.get(key, ()) if isinstance(part.origin, dict) else part.origin
-                inner = Part(None, shown, ours(key), theirs(key), origin, path)
-                self._inside(partial(target.update, key), inner, is_new=key not in target)
+            self._entry(part, key, ours(key), theirs(key))
+
+    def _entry(self, part: Part, key: Any, ours: Actions | None, theirs: Actions | None) -> None:
+        """Carry one value of a map, given the actions on it."""
+        target, source = part.target, part.source
+        path, shown = _at(part.path, key), shown_at(source, key) if key in source else None
+        if key in source and len(source.by_type(key)) > 1:
+            self._leave(path, "it has values of several types")
+            return
+        if key in target and (shown is None or shown.type_name != shown_at(target, key).type_name):
+            if theirs != []:
+                self._leave(path, f"not {'removed' if shown is None else 'given another type'}: {_CHANGED}")
+                return
+            self._do(target.remove, key)
+        if shown is not None:
+            origin = part.origin.get(key, ()) if isinstance(part.origin, dict) else part.origin
+            inner = Part(None, shown, ours, theirs, origin, path)
+            self._inside(partial(target.update, key), inner, is_new=key not in target)
+
+    def _tree(self, part: Part) -> None:
+        target, source, ours, theirs = part.target, part.source, deeds_in(part.ours), deeds_in(part.theirs)
+        if part.theirs == []:
+            outcomes = list(copy_shape(target, source))
+        elif ours is not None and theirs is not None:
+            outcomes = list(merge_shape(target, source, ours, theirs))
+        else:
+            self._leave(part.path, _CHANGED)
+            return
+        for node, action, reason in outcomes:
+            if action:
+                self.changes += 1
+            else:
+                self._leave(_at(part.path, node), reason)
+
+        added = {outcome.node for outcome in outcomes if outcome.action == "add"}
+        values = Part(ValuesOf(target), source._parts, None, None, _values_in(part.origin), part.path)
+        our_changes, their_changes = _by_entry(ours and ours.to_values), _by_entry(theirs and theirs.to_values)
+        for node in source:
+            if node in added:
+                self._entry(values, node, None, [])
+            elif node in target and our_changes(node) != []:
+                self._entry(values, node, our_changes(node), their_changes(node))
+            elif our_changes(node) != []:
+                self._leave(_at(part.path, node), "not changed: the kept side has deleted it")
 
     def _inside(self, update: Callable[..., object], part: Part, *, is_new: bool) -> None:
         """Carry a value inside a map or list. Make an operation only if it changes, or is new and not left out."""
@@ -248,17 +284,36 @@ class Carrier:
             return
         values = origin, source.value, target.value
         old, lost, kept = ("".join(each) if isinstance(source, Text) else tuple(map(as_json, each)) for each in values)
+        self._edits(part, old, lost, kept)
+
+    def _formatted_text(self, part: Part) -> None:
+        """Merge the characters as those of a `Text`, and then their attributes."""
+        origin = part.target.value if part.theirs == [] else part.origin
+        attributes = attributes_in(origin) if isinstance(origin, list | tuple) else None
+        if attributes is None:
+            self._leave(part.path, NO_ORIGIN)
+            return
+        old = "".join(piece["insert"] for piece in origin)
+        if self._edits(part, old, str(part.source), str(part.target)):
+            count, has_conflict = merge_formats(part.target, part.source, old, attributes)
+            self.changes += count
+            if has_conflict:
+                self._leave(part.path, "both sides gave the same passage different attributes")
+
+    def _edits(self, part: Part, old: Any, lost: Any, kept: Any) -> bool:
+        """Repeat the edits from the old value to the lost one, and return whether that was possible."""
         ours: Sequence[Any] = edits_between(old, lost)
         theirs: Sequence[Any] = edits_between(old, kept)
         if any(start < end and begin < stop for start, stop, _ in ours for begin, end, _ in theirs):
             self._leave(part.path, "both sides changed the same passage")
-            return
+            return False
         grown = 0
         for start, stop, new in ours:
             first = start + grown
             at = first + sum(len(added) - (end - begin) for begin, end, added in theirs if end <= start)
             self._splice(part, at, stop - start, range(first, first + len(new)))
             grown += len(new) - (stop - start)
+        return True
 
     def _splice(self, part: Part, at: int, count: int, new: range) -> None:
         """Replace some items of the target by items of the source."""
@@ -266,7 +321,9 @@ class Carrier:
         if isinstance(source, Text):
             if count:
                 self._do(target.delete, at, count)
-            if new:
+            if new and isinstance(source, RichText):
+                self._do(insert_formatted, target, at, source, new)
+            elif new:
                 self._do(target.insert, at, source.value[new.start : new.stop])
             return
         for index in new:
@@ -286,6 +343,14 @@ class Carrier:
 
 def _item(items: ORList[Any], index: int) -> Any:
     return shown_at(items._part(ITEMS), items._names()[index])
+
+
+def _values_in(origin: Any) -> dict[str, Any] | None:
+    """Return the values in the earlier value of a tree by their nodes; None if it is unknown or of another type."""
+    try:
+        return {row["id"]: row["value"] for row in origin if row["value"] is not None}
+    except (LookupError, TypeError):
+        return None
 
 
 def _removed(elements: Any) -> set[Any]:
@@ -332,6 +397,8 @@ _CARRIERS: dict[str, Callable[[Carrier, Part], None]] = {
         ((MVRegister,), Carrier._multi_value),
         ((ORMap,), Carrier._map),
         ((Text, RGA, ORList), Carrier._sequence),
+        ((RichText,), Carrier._formatted_text),
+        ((Tree,), Carrier._tree),
     )
     for each in types
 }

@@ -19,7 +19,8 @@ from aiohttp import web
 from crdts import Crdt
 from replication.http_api.answers import RefusedRequestError, encoded
 from replication.http_api.bodies import OperationRequest
-from replication.http_api.offsets import part_of
+from replication.http_api.keys.operations import shown_name
+from replication.http_api.offsets import part_of, values_by_node
 from replication.keys.states.list_clocks import LIFT
 from replication.keys.writes.local_changes import handed_out_again
 
@@ -100,35 +101,42 @@ OBSERVED = web.AppKey("observed", ObservedValues)
 
 
 def names_an_item(asked: OperationRequest) -> bool:
-    """Return whether a request deletes or moves an item by its index, also within maps and lists."""
+    """Return whether a request deletes or moves an item by its index, also within maps, lists and trees."""
     type_name, method, _ = _innermost(asked)[1:]
-    return type_name in ("RGA", "Text", "ORList") and method in ("delete", "move")
+    return type_name in ("RGA", "Text", "RichText", "ORList") and method in ("delete", "move")
 
 
 def _innermost(asked: OperationRequest) -> tuple[list[Any], Any, Any, list[Any]]:
     """Return the keys and indexes that lead to the changed value, its type, the method and its arguments."""
     keys: list[Any] = []
-    type_name: Any = asked.type
+    type_name: Any = shown_name(asked.type)
     method: Any = asked.method
     arguments: Any = asked.arguments
     while (
-        type_name in ("ORMap", "ORList")
+        type_name in ("ORMap", "ORList", "Tree")
         and method == "update"
         and len(arguments) == 2
         and isinstance(arguments[1], dict)
     ):
         keys.append(arguments[0])
         inner = arguments[1]
-        type_name, method, arguments = inner.get("type"), inner.get("method"), inner.get("arguments", [])
+        type_name, method, arguments = (
+            shown_name(str(inner.get("type"))),
+            inner.get("method"),
+            inner.get("arguments", []),
+        )
     return keys, type_name, method, arguments if isinstance(arguments, list) else []
 
 
 def _named_by(value: Any, asked: OperationRequest) -> Any:
     """Return what a deletion or move names in a value; None if it is not there."""
-    keys, _, method, arguments = _innermost(asked)
+    keys, type_name, method, arguments = _innermost(asked)
     try:
         for key in keys:
-            value = value[key]
+            is_tree = isinstance(value, list) and isinstance(key, str)
+            value = (values_by_node(value) if is_tree else value)[key]
+        if type_name == "RichText":
+            value = "".join(piece["insert"] for piece in value)
         return part_of(value, *(arguments[:1] if method == "move" else arguments), unit=asked.offsets)
     except (LookupError, TypeError, ValueError):
         return None

@@ -6,9 +6,9 @@ from functools import partial
 from typing import Any
 
 import crdts
-from crdts import Crdt, CrdtError, InsufficientRightsError, Text, UpdateInterruptedError
+from crdts import Crdt, CrdtError, InsufficientRightsError, RichText, Text, Tree, UpdateInterruptedError
 from replication.http_api.answers import RefusedRequestError
-from replication.http_api.offsets import Offsets, in_characters
+from replication.http_api.offsets import Offsets, delta_in_characters, in_characters, range_in_characters
 from replication.http_api.plain_values import from_json
 
 METHODS: dict[str, tuple[str, ...]] = {
@@ -28,6 +28,8 @@ METHODS: dict[str, tuple[str, ...]] = {
     "ORList": ("insert", "append", "update", "delete", "move", "clear"),
     "RGA": ("insert", "append", "delete", "move", "clear"),
     "Text": ("insert", "delete", "set", "clear"),
+    "RichText": ("insert", "delete", "set", "mark", "apply_delta", "clear"),
+    "Tree": ("add", "move", "update", "delete", "clear"),
 }
 """The methods that change a value. Those in `NESTED` take an operation: {"type": …, "method": …, "arguments": […]}."""
 
@@ -36,10 +38,33 @@ NESTED: dict[tuple[str, str], tuple[str, ...]] = {
     ("ORList", "insert"): ("an index",),
     ("ORList", "append"): (),
     ("ORList", "update"): ("an index",),
+    ("Tree", "update"): ("a node",),
 }
 """The methods that change a CRDT within another one, and what they take before the operation."""
 
 Change = Callable[[Any], object]
+
+
+def _mark(text: RichText, start: int, stop: int, name: str, value: Any = True, grows: Any = True) -> object:  # noqa: FBT002 - from JSON
+    if type(grows) is not bool:
+        raise TypeError(f"whether the mark grows is true or false, not {grows!r:.100}")
+    return text.mark(start, stop, name, value, grows=grows)
+
+
+def _apply_delta(text: RichText, delta: Any, fixed: Any = None) -> object:
+    return text.apply_delta(delta) if fixed is None else text.apply_delta(delta, fixed=fixed)
+
+
+_WITHOUT_KEYWORDS: dict[tuple[str, str], Any] = {("RichText", "mark"): _mark, ("RichText", "apply_delta"): _apply_delta}
+"""Stand-ins for the methods that have keyword-only arguments; a request has only a list."""
+
+_CONVERSIONS: dict[Any, Any] = {_mark: range_in_characters, _apply_delta: delta_in_characters}
+
+
+def shown_name(type_name: str) -> str:
+    """Return the name of a type in requests and answers. The stored names of some types begin with their package."""
+    short = type_name.removeprefix("crdts.")
+    return short if short in METHODS and getattr(crdts, short).type_name == type_name else type_name
 
 
 def type_named(name: object) -> type[Crdt]:
@@ -48,9 +73,9 @@ def type_named(name: object) -> type[Crdt]:
     Raises:
         RefusedRequestError: there is no such type.
     """
-    if not isinstance(name, str) or name not in METHODS:
+    if not isinstance(name, str) or shown_name(name) not in METHODS:
         raise RefusedRequestError(400, f"there is no type {name!r:.100}; the types are {', '.join(METHODS)}")
-    found: type[Crdt] = getattr(crdts, name)
+    found: type[Crdt] = getattr(crdts, shown_name(name))
     return found
 
 
@@ -83,14 +108,14 @@ def change_of(
         raise RefusedRequestError(400, f"{type_name} has no method {method!r:.100}; its methods are {known}")
     if not isinstance(arguments, list):
         raise RefusedRequestError(400, f"the arguments of {name} must be a list, not {arguments!r:.100}")
-    called = getattr(crdt_type, str(method))
+    called = _WITHOUT_KEYWORDS.get((crdt_type.__name__, str(method))) or getattr(crdt_type, str(method))
     before = NESTED.get((crdt_type.__name__, str(method)))
     given = _values(arguments, name) if before is None else _nested(arguments, before, offsets, name)
     try:
         inspect.signature(called).bind(None, *given)
     except TypeError as error:
         raise RefusedRequestError(400, f"{name} cannot take these {len(arguments)} arguments: {error}") from None
-    in_units = crdt_type is Text and offsets == "utf-16"
+    in_units = issubclass(crdt_type, Text) and offsets == "utf-16"
     return crdt_type, partial(_call_in_units if in_units else _call, called, given, name)
 
 
@@ -108,7 +133,7 @@ def _values(arguments: list[Any], name: str) -> list[Any]:
 
 def _nested(arguments: list[Any], before: tuple[str, ...], offsets: Offsets, name: str) -> list[Any]:
     if len(arguments) != len(before) + 1 or not isinstance(arguments[-1], dict):
-        example = ", ".join(['"key"' if part == "a key" else "0" for part in before] + [_FORM])
+        example = ", ".join([_EXAMPLES[part] for part in before] + [_FORM])
         raise RefusedRequestError(400, f"{name} takes {' and '.join([*before, 'an operation'])}: [{example}]")
     leading, inner = _values(arguments[:-1], name), dict(arguments[-1])
     crdt_type, change = change_of(
@@ -133,15 +158,18 @@ def _call(called: Change, arguments: list[Any], name: str, value: Crdt) -> None:
     except UpdateInterruptedError:
         raise
     except (TypeError, ValueError, LookupError, OverflowError, CrdtError) as error:
-        raise RefusedRequestError(400, f"{name}: {error}") from None
+        is_unknown_node = isinstance(value, Tree) and isinstance(error, KeyError)  # its text is only the name
+        reason = f"there is no node {error!s:.100}" if is_unknown_node else error
+        raise RefusedRequestError(400, f"{name}: {reason}") from None
 
 
 def _call_in_units(called: Change, arguments: list[Any], name: str, value: Text) -> None:
     try:
-        converted = in_characters(value.value, arguments)
+        converted = _CONVERSIONS.get(called, in_characters)(str(value), arguments)
     except (LookupError, ValueError) as error:
         raise RefusedRequestError(400, f"{name}: {error}") from None
     _call(called, converted, name, value)
 
 
+_EXAMPLES = {"a key": '"key"', "a node": '"node"', "an index": "0"}
 _FORM = '{"type": "PNCounter", "method": "increment", "arguments": [1]}'

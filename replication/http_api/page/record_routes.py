@@ -9,6 +9,7 @@ from aiohttp import web
 from calliope import Journal, Source
 from replication.http_api.access import PAGE
 from replication.http_api.answers import answer, refusing
+from replication.http_api.keys.operations import shown_name
 from replication.http_api.page.settings import JOURNAL
 from replication.http_api.pages import page
 from replication.http_api.parameters import check_parameters, key_prefix_in, limit_in, text_in
@@ -83,7 +84,7 @@ def _shown(found: FoundKey) -> dict[str, Any]:
     if found.value is None:
         return {"key": found.key, "error": found.error}
     if not found.key.startswith(form.PREFIX):
-        return {"key": found.key, "type": found.value.type_name, "value": as_json(found.value.value)}
+        return {"key": found.key, "type": shown_name(found.value.type_name), "value": as_json(found.value.value)}
     try:
         fields, contested = stored_fields(found.value)
     except ValueError as error:

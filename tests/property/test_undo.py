@@ -157,6 +157,7 @@ inner = one_of(
 )
 ALONE = {
     **{name: subjects.SUBJECTS[name] for name in ("Text", "RGA whose elements move", "LWWMap", "ORSet", "RWSet")},
+    **{name: subjects.SUBJECTS[name] for name in ("Tree", "RichText", "ORMap of a Tree", "ORMap of a RichText")},
     "ORMap": Subject(ORMap, inner, None),
     "ORList": Subject(ORList, nested_items, None),
 }
@@ -175,7 +176,7 @@ def test_one_replica_walks_through_its_earlier_values_also_after_tidying(subject
                 steps = len(history._steps.done)
                 with history.step():
                     for _ in range(choices.between(1, 3)):
-                        with suppress(IndexError):
+                        with suppress(*subject.refusals):
                             subject.commands(choices, value)(value)
                 if len(history._steps.done) > steps:
                     done, undone = [*done, before], []

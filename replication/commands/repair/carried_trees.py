@@ -99,7 +99,7 @@ def _place(target: Tree, source: Tree, node: str) -> Iterator[Outcome]:
     if target._shape.replay().closes_cycle(node, wanted.parent):
         yield Outcome(node, reason="not moved: the kept side has moved its new parent into it")
         return
-    action = "add" if now is None else "move"
+    action = "move" if node in target._shape.replay().current else "add"  # a move keeps the value of a deleted node
     target._place(action, node, wanted.parent, wanted.position, outline)
     yield Outcome(node, action)
 

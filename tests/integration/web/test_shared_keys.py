@@ -16,7 +16,18 @@ from starlette.requests import Request
 
 from calliope import JournalBusyError, JournalClosedError
 from calliope.web import feed
-from crdts import BoundedCounter, CrdtError, GCounter, InsufficientRightsError, LWWRegister, ORMap, ORSet, Text
+from crdts import (
+    BoundedCounter,
+    CrdtError,
+    GCounter,
+    InsufficientRightsError,
+    LWWRegister,
+    ORMap,
+    ORSet,
+    RichText,
+    Text,
+    Tree,
+)
 from replication import (
     ConnectionLostError,
     EndOfPresent,
@@ -69,6 +80,23 @@ async def test_the_functions_of_all_workers_see_each_other(workers):
             tasks.start_soon(worker.update, "number", LWWRegister, take_next)
     assert seen == list(range(40))
     assert [(await worker.get("number", LWWRegister)).value for worker in workers] == [40, 40]
+
+
+async def test_every_worker_changes_and_follows_a_tree_of_formatted_texts(workers):
+    def write(text):
+        text.insert(0, "ab")
+        text.mark(0, 1, "bold")
+
+    await workers[0].update("outline", Tree, lambda outline: outline.add("aims"))
+    for number, worker in enumerate(workers):
+        async with aclosing(aiter(worker.updates("outline"))) as updates:
+            await anext(updates)
+            await worker.update("outline", Tree, lambda outline, node=str(number): outline.add(node, "aims", 0))
+            assert (await anext(updates)).changes == ((("children", "aims", 0), [], [str(number)]),)
+        await worker.update("outline", Tree, lambda outline: outline.update("aims", RichText, write))
+    for worker in workers:
+        outline = await worker.get("outline", Tree)
+        assert outline["aims"] == [{"insert": "a", "attributes": {"bold": True}}, {"insert": "b"}] * 2
 
 
 async def test_every_worker_refuses_a_change_that_is_not_stored(workers):

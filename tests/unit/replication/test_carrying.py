@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import crdts
-from crdts import Crdt, LWWMap, ORList, ORMap, ORSet, PNCounter, Text
+from crdts import Crdt, LWWMap, ORList, ORMap, ORSet, PNCounter, RichText, Text, Tree
 from replication.commands.repair.carrying import Actions, Carrier, Part
 
 Step = Callable[[Any, Random], object]
@@ -50,6 +50,27 @@ def on_items(value: Any, random: Random) -> None:
         value.insert(random.randint(0, len(value)), form, lambda inner: step(inner, random))
 
 
+def on_tree(tree: Any, random: Random) -> None:
+    node, chance = random.choice("pqrstu"), random.random()
+    if node not in tree:
+        tree.add(node, random.choice([None, *tree]), random.choice([None, 0]))
+    elif chance < 0.25:
+        tree.delete(node)
+    elif chance < 0.65:
+        part = {node, *tree.descendants(node)}
+        tree.move(node, random.choice([None, *(each for each in tree if each not in part)]), 0)
+    else:
+        tree.update(node, LWWMap, lambda fields: on_fields(fields, random))
+
+
+def on_formats(text: Any, random: Random) -> None:
+    start, attributes = random.randint(0, len(text)), {random.choice(["bold", "link"]): random.choice([None, 1, [2]])}
+    steps = [{"insert": random.choice(["a ", "b\n", "c"]), "attributes": attributes}]
+    if start < len(text):
+        steps += [{"delete": 1}, {"retain": random.randint(1, len(text) - start), "attributes": attributes}]
+    text.apply_delta([{"retain": start}, random.choice(steps)])
+
+
 MERGED: dict[str, Step] = {
     "GCounter": lambda value, random: value.increment(random.randrange(9)),
     "PNCounter": on_counter,
@@ -63,8 +84,9 @@ MERGED: dict[str, Step] = {
     "MVRegister": lambda value, random: value.assign(random.random()),
     "LWWMap": on_fields,
     "ORMap": on_map,
+    "Tree": on_tree,
 }
-SEQUENCES: dict[str, Step] = {"Text": on_text, "RGA": on_text, "ORList": on_items}
+SEQUENCES: dict[str, Step] = {"Text": on_text, "RGA": on_text, "ORList": on_items, "RichText": on_formats}
 
 
 def changed(base: Crdt, name: str, step: Step, random: Random, count: int) -> tuple[Any, Actions]:
@@ -124,6 +146,42 @@ def test_edits_of_a_text_are_merged_unless_they_overlap(lost: str, kept: str, ex
     value, reasons = carried(Part(target, source, [("insert", None)], None, "one two three"))
 
     assert (value, bool(reasons)) == (expected, expected == kept)
+
+
+@pytest.mark.parametrize(("colour", "reported"), [(None, False), ("blue", True)])
+def test_attributes_are_merged_unless_both_sides_changed_them(colour: str | None, *, reported: bool):
+    base = RichText("common")
+    base.set("one two three")
+    lost, kept = base.copy("lost"), base.copy("kept")
+    lost.apply_delta([{"retain": 7, "attributes": {"colour": "red"}}, {"insert": "!", "attributes": {"bold": True}}])
+    kept.apply_delta([{"insert": "0 "}, {"retain": 3, "attributes": {"colour": colour, "italic": True}}])
+
+    value, reasons = carried(Part(kept, lost, [("mark", None)], None, base.value))
+
+    assert [(piece["insert"], piece.get("attributes")) for piece in value] == [
+        ("0 ", None),
+        ("one", {"colour": colour or "red", "italic": True}),
+        (" two", {"colour": "red"}),
+        ("!", {"bold": True}),
+        (" three", None),
+    ]
+    assert bool(reasons) == reported
+
+
+def test_a_node_that_was_added_below_one_that_the_kept_side_has_deleted_returns_with_its_ancestors():
+    base = Tree("common")
+    for node, parent in {"later": None, "paint": "later"}.items():
+        base.add(node, parent)
+        base.update(node, Text, lambda title, node=node: title.set(node.title()))
+    lost, ours = changed(base, "lost", lambda tree, _: tree.add("roof", "later"), Random(0), 1)
+    kept, theirs = changed(base, "kept", lambda tree, _: tree.delete("later"), Random(0), 1)
+
+    value, reasons = carried(Part(kept, lost, ours, theirs))
+
+    assert ([tuple(row.values()) for row in value], reasons) == (
+        [("later", None, "Later"), ("roof", "later", None)],
+        [],
+    )
 
 
 def test_items_that_both_sides_appended_are_all_kept():

@@ -16,7 +16,7 @@ import pydantic
 import pytest
 
 from calliope.personal import Personal
-from crdts import GCounter, PNCounter, Text
+from crdts import GCounter, PNCounter, RichText, Text, Tree
 from replication.records import StoredAs
 from replication.records.shape import Shape
 from tests.unit.replication.records.devices import alone
@@ -155,6 +155,9 @@ def test_a_value_that_would_come_back_changed_or_compare_wrongly_is_refused(hint
         (with_field(dict[str, Annotated[int, PNCounter]]), "inside its type"),
         (with_field(with_field(Annotated[str, StoredAs("old")])), "inside its type"),
         (with_field(Text), "inside its type"),
+        (with_field(Tree[str]), "older releases could not read.*ids of records"),
+        (with_field(Annotated[list[dict], Tree]), "older releases could not read.*ids of records"),
+        (with_field(Annotated[str, RichText]), "older releases could not read.*key of its own"),
         (with_field(Annotated[int, GCounter]), "cannot merge"),
         (with_field(Annotated[float, PNCounter]), "cannot merge"),
         (make_dataclass("Holder", [("ID", str)]), "cannot have the field"),

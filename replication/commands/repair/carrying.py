@@ -39,7 +39,7 @@ from crdts.elements import restored_item
 from crdts.maps import shown_at
 from crdts.or_list import ITEMS
 from crdts.runs.difference import edits_between
-from crdts.trees.values import ValuesOf
+from crdts.tree_values import ValuesOf
 from replication.commands.repair.carried_formats import attributes_in, insert_formatted, merge_formats
 from replication.commands.repair.carried_trees import copy_shape, deeds_in, merge_shape
 from replication.commands.repair.findings import as_json

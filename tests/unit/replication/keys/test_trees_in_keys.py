@@ -45,6 +45,22 @@ async def test_a_value_that_was_read_earlier_keeps_its_names_places_and_formats(
         assert outline["second"] == [{"insert": "second", "attributes": {"bold": True}}]
 
 
+@pytest.mark.parametrize(
+    ("change", "advice"),
+    [
+        (lambda outline: outline.value.clear(), "add, move"),
+        (lambda outline: outline.value[0].update(parent="other"), "add, move"),
+        (lambda outline: outline.value[0]["value"][0].update(insert="x"), "mark or apply_delta"),
+        (lambda outline: outline["aims"][0]["attributes"].clear(), "mark or apply_delta"),
+    ],
+)
+async def test_a_change_of_what_was_read_is_refused(change, advice):
+    async with running() as a:
+        await a.replicator.update("outline", Tree, lambda outline: write(outline, "aims"))
+        with pytest.raises(TypeError, match=f"the change is not stored.*{advice}"):
+            await a.replicator.update("outline", Tree, change)
+
+
 @pytest.mark.slow
 async def test_a_subtree_whose_names_are_too_long_for_one_operation_is_deleted_in_parts():
     def fill(tree, count):

@@ -1,5 +1,5 @@
 """`ValuesOf`: lets code that was written for an `ORMap`, such as undo, change the values of a `Tree`."""
-# ruff: noqa: SLF001 - this package is a part of the type
+# ruff: noqa: SLF001 - this module is a part of the type
 
 from typing import Any
 

@@ -94,7 +94,7 @@ def _differences_of_lists(path: Path, before: ORList[Any], after: ORList[Any]) -
 
 
 def _differences_of_trees(path: Path, before: Tree, after: Tree) -> Iterator[ValueChange]:
-    old, new = before._shape.outline().children, after._shape.outline().children
+    old, new = before._current().outline.children, after._current().outline.children
     parents = [] if old is new else _unshared_keys(old, new)
     names = ({parent: tuple(map(itemgetter(1), side.get(parent, ()))) for parent in parents} for side in (old, new))
     changes = list(_changes_of_children(path, *names))

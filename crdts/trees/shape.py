@@ -3,21 +3,18 @@
 A placement that arrives late waits until the tree is read. So a device that returns with a thousand moves causes one
 replay, not a thousand.
 
-Copies of a tree share one shape until one of them changes it. Invariant: the placements and strikes of a shared shape
-never change. Reading may still replay them, and the copies may be in several threads, so a lock guards the replay.
+Copies of a tree share one shape until one of them changes it. Invariant: a shared shape never changes, not even by
+catching up, because the copies may be in several threads.
 """
 # ruff: noqa: SLF001 - `copy` fills another object of its class
 
 from collections.abc import Collection
-from threading import Lock
 from typing import Self
 
 from crdts.causality.packed_dots import Join, ReplicaTable
 from crdts.stamps import Stamp, joined
 from crdts.trees.outline import Outline, stand_in
 from crdts.trees.placements import Placement, Replay, Saw, Strike
-
-_replaying = Lock()  # one for all shapes, so that a tree can be pickled
 
 
 class Shape:
@@ -28,18 +25,21 @@ class Shape:
         strikes: The strikes of some of these.
         highest: The highest time among them.
         is_shared: Whether several trees may have this shape. Then change only a `copy`.
+        is_current: Whether `replay` and `outline` are up to date; see `catch_up`.
+        replay: The replay of the placements.
+        outline: The nodes that are shown.
     """
 
     __slots__ = (
-        "_is_current",
         "_newly_struck",
         "_of_node",
-        "_outline",
-        "_replay",
         "_waiting",
         "highest",
+        "is_current",
         "is_shared",
+        "outline",
         "placements",
+        "replay",
         "strikes",
     )
 
@@ -48,31 +48,20 @@ class Shape:
         self.strikes = {stamp: strike for stamp, strike in strikes.items() if stamp in placements}
         self.highest = max(placements, default=(0,))[0]
         self.is_shared = False
-        self._replay, self._outline = Replay(), Outline()
+        self.replay, self.outline = Replay(), Outline()
         self._waiting = list(placements.values())
         self._newly_struck: list[str] = []
-        self._is_current = not placements
+        self.is_current = not placements
         self._of_node: dict[str, tuple[Stamp, ...]] | None = None  # made for the first deletion
 
     def copy(self) -> Self:
-        """Return a copy of a shared shape that can be changed."""
+        """Return a copy that can be changed. This shape must never change again."""
         twin = type(self)({}, {})
-        twin._outline, twin._replay = self.outline().copy(), self._replay.copy()
         twin.placements, twin.strikes, twin.highest = self.placements.copy(), self.strikes.copy(), self.highest
+        twin.outline, twin.replay, twin.is_current = self.outline.copy(), self.replay.copy(), self.is_current
+        twin._waiting, twin._newly_struck = self._waiting.copy(), self._newly_struck.copy()
         twin._of_node = None if self._of_node is None else self._of_node.copy()
         return twin
-
-    def outline(self) -> Outline:
-        """Return the outline, after all placements and strikes have taken effect."""
-        if not self._is_current:
-            with _replaying:
-                self._catch_up()
-        return self._outline
-
-    def replay(self) -> Replay:
-        """Return the replay of all placements."""
-        self.outline()
-        return self._replay
 
     def add(self, placement: Placement, *, is_checked: bool) -> None:
         """Add a placement. `is_checked` says that it closes no cycle in the present outline."""
@@ -84,12 +73,12 @@ class Shape:
         is_newest = stamp[0] > self.highest
         if is_newest:
             self.highest = stamp[0]
-        if is_checked and is_newest and self._is_current:
-            self._replay.append(placement)
-            self._outline.put(placement)
+        if is_checked and is_newest and self.is_current:
+            self.replay.append(placement)
+            self.outline.put(placement)
         else:
             self._waiting.append(placement)
-            self._is_current = False
+            self.is_current = False
 
     def strike(self, nodes: Collection[str], strike: Strike, saw: Saw) -> None:
         """Strike those placements of some nodes that a deletion has seen."""
@@ -99,7 +88,7 @@ class Shape:
                 if saw(stamp[1], stamp[2]):
                     self.strikes[stamp] = max(strike, self.strikes.get(stamp, strike))
                     self._newly_struck.append(node)
-                    self._is_current = False
+                    self.is_current = False
 
     def without(self, stamps: Collection[Stamp]) -> Self:
         """Return the shape without some placements."""
@@ -122,16 +111,17 @@ class Shape:
             stamps.setdefault(placement.node, []).append(stamp)
         return {node: tuple(own) for node, own in stamps.items()}
 
-    def _catch_up(self) -> None:
-        changed = self._replay.insert(self._waiting) + self._newly_struck
-        current, strikes = self._replay.current, self.strikes
+    def catch_up(self) -> None:
+        """Let the placements and strikes that have waited take effect."""
+        changed = self.replay.insert(self._waiting) + self._newly_struck
+        current, strikes = self.replay.current, self.strikes
         places = {}
         for node in changed:
             if (placement := current.get(node)) is not None:
                 strike = strikes.get(placement.stamp) if strikes else None
                 places[node] = placement, None if strike is None else strike[0]
-            elif node in self._outline.places:  # late placements have made all of its own close cycles
+            elif node in self.outline.places:  # late placements have made all of its own close cycles
                 places[node] = stand_in(node), True
-        self._outline.put_all(places)
+        self.outline.put_all(places)
         self._waiting, self._newly_struck = [], []
-        self._is_current = True  # last: other threads read it without the lock
+        self.is_current = True

@@ -90,16 +90,16 @@ def _missing_ancestors(target: Tree, source: Tree, node: str) -> list[str]:
 
 
 def _place(target: Tree, source: Tree, node: str) -> Iterator[Outcome]:
-    outline, wanted = target._shape.outline(), source._shape.outline().places[node]
+    outline, wanted = target._current().outline, source._current().outline.places[node]
     now = outline.places[node] if node in outline else None
     is_there = now is not None and (now.parent, now.position) == (wanted.parent, wanted.position)
-    must_be_revived = node in outline.dead and node not in source._shape.outline().dead
+    must_be_revived = node in outline.dead and node not in source._current().outline.dead
     if is_there and not must_be_revived:
         return
-    if target._shape.replay().closes_cycle(node, wanted.parent):
+    if target._current().replay.closes_cycle(node, wanted.parent):
         yield Outcome(node, reason="not moved: the kept side has moved its new parent into it")
         return
-    action = "move" if node in target._shape.replay().current else "add"  # a move keeps the value of a deleted node
+    action = "move" if node in target._current().replay.current else "add"  # a move keeps the value of a deleted node
     target._place(action, node, wanted.parent, wanted.position, outline)
     yield Outcome(node, action)
 

@@ -255,7 +255,8 @@ class Carrier:
         added = {outcome.node for outcome in outcomes if outcome.action == "add"}
         values = Part(ValuesOf(target), source._parts, None, None, _values_in(part.origin), part.path)
         our_changes, their_changes = _by_entry(ours and ours.to_values), _by_entry(theirs and theirs.to_values)
-        for node in source:
+        kept_alive = [node for node in target if node not in source and node in source._parts]  # against our deletion
+        for node in [*source, *kept_alive]:
             if node in added:
                 self._entry(values, node, None, [])
             elif node in target and our_changes(node) != []:

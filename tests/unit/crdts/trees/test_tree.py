@@ -10,6 +10,7 @@ import pytest
 
 from crdts import CrdtError, LWWMap, LWWRegister, MalformedOperationError, Operation, ORMap, Text, Tree, UndoHistory
 from crdts.copy_changes import changes_between_copies
+from crdts.map_entries import held_at
 from crdts.trees.placements import Replay
 from crdts.value_changes import changes_between
 
@@ -257,6 +258,14 @@ def test_many_old_moves_cause_one_replay(monkeypatch):
     for operation in moves[0]:
         office.apply(operation)
     assert (office.parent("garden"), len(replayed)) == ("later", 100)
+
+
+def test_reading_a_tree_that_copies_of_a_map_share_leaves_the_shape_that_another_thread_may_have():
+    boards = ORMap("one")
+    boards.apply(ORMap("other").update("board", Tree, lambda tree: tree.add("now")))
+    shape = held_at(boards, "board")._shape
+    assert boards.copy()["board"] == boards["board"] == [{"id": "now", "parent": None, "value": None}]
+    assert (shape.is_current, len(shape.outline)) == (False, 0)
 
 
 def test_a_part_follows_its_node_and_has_cursors():

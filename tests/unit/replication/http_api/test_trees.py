@@ -102,3 +102,14 @@ async def test_a_feed_counts_changes_of_a_text_in_a_tree_in_utf_16_units():
                 [["values"], {}, {"note": [{"insert": "hot"}]}],
                 [["values", "card", 3], "", "green "],
             ]
+
+
+@pytest.mark.slow
+async def test_the_web_page_lists_a_tree_and_its_changes():
+    async with api() as berlin:
+        await berlin.do("board", "Tree", "add", "card")
+        await berlin.do("board", "Tree", "update", "card", formatted("set", "tea"))
+        rows = [{"id": "card", "parent": None, "value": [{"insert": "tea"}]}]
+        assert (await berlin.get("/ui/data/keys"))["keys"] == [{"key": "board", "type": "Tree", "value": rows}]
+        changes = (await berlin.get("/ui/data/key", name="board"))["changes"]
+        assert [change["type"] for change in changes] == ["add", "change"]

@@ -143,6 +143,8 @@ nav:
   - Use CRDTs:
       - replicas/crdts.md
       - replicas/sets-maps-and-lists.md
+      - replicas/trees.md
+      - replicas/rich-text.md
       - replicas/undo.md
       - replicas/resolving-conflicts.md
       - replicas/writing-a-crdt.md

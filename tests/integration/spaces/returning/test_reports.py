@@ -171,9 +171,9 @@ async def test_a_device_with_refused_writes_is_not_listed_as_up_to_date(tmp_path
 
 
 async def test_a_restore_says_that_deletions_return_and_the_recipe_brings_records_back(tmp_path):
-    page = (Path(__file__).parents[4] / "docs/replicas/running-a-hub.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/replicas/restoring-a-hub.md").read_text()
     recipe = {"__name__": __name__}
-    exec(re.search(r"### Get deleted records back.*?```python(.*?)async def main", page, re.DOTALL)[1], recipe)
+    exec(re.search(r"## Get deleted records back.*?```python(.*?)async def main", page, re.DOTALL)[1], recipe)
     job = recipe["Job"]
     async with hub_in(tmp_path) as hub:
         [secret] = await admitted(hub, "acme", "ana")

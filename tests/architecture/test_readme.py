@@ -1,6 +1,7 @@
 import re
 import subprocess
 import sys
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -31,24 +32,35 @@ def test_the_readme_has_examples() -> None:
     assert examples_in(PAGES[0])
 
 
+def test_the_install_line_of_the_readme_suffices_for_its_examples() -> None:
+    [extras] = re.findall(r"pip install '\./calliope\[(.*?)\]'", PAGES[0].read_text())
+    offered = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    installed = {re.split(r"[^\w-]", each)[0] for extra in extras.split(",") for each in offered[extra]}
+    imported = set(re.findall(r"^(?:from|import) (\w+)", "".join(examples_in(PAGES[0])), re.MULTILINE))
+    assert imported - sys.stdlib_module_names - {"calliope", "crdts", "replication"} <= installed
+
+
 @pytest.mark.parametrize("block", parameters_of(PAGES[:1]))
 @pytest.mark.slow
-def test_every_example_of_the_readme_runs_as_written(block: str, tmp_path: Path) -> None:
+def test_every_example_of_the_readme_prints_what_its_comments_say_in_two_runs(block: str, tmp_path: Path) -> None:
     example = tmp_path / "example.py"
     example.write_text(block)
+    promised = re.findall(r"^ *print\(.*\)  # (.*)$", block, re.MULTILINE)
+    assert promised or "check_convergence" in block
 
-    result = subprocess.run(
-        [sys.executable, "-W", "error", str(example)],
-        cwd=tmp_path,
-        env={"PYTHONPATH": str(ROOT), "PATH": ""},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    for _ in range(2):
+        result = subprocess.run(
+            [sys.executable, "-W", "error", str(example)],
+            cwd=tmp_path,
+            env={"PYTHONPATH": str(ROOT), "PATH": ""},
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
 
-    assert (result.returncode, result.stderr) == (0, "")
-    assert result.stdout or "check_convergence" in block
+        assert (result.returncode, result.stderr) == (0, "")
+        assert [line.rpartition(": ")[2] for line in result.stdout.splitlines()] == promised
 
 
 @pytest.fixture(scope="module")

@@ -136,6 +136,7 @@ nav:
       - replicas/spaces.md
       - replicas/dividing-data.md
       - replicas/running-a-hub.md
+      - replicas/restoring-a-hub.md
       - replicas/http-api.md
       - replicas/browsers-and-tokens.md
       - replicas/slow-links.md

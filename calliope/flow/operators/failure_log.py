@@ -15,7 +15,10 @@ FIRST_WARNING_FAILURES = 8
 """After how many failures without progress the first warning comes. Each further one takes twice as many."""
 
 HEALTHY_SECONDS = 60.0
-"""An attempt that lasts this long has worked, even without elements: servers drop idle connections."""
+"""An attempt that has waited this long for an element has worked: servers drop idle connections."""
+
+_MISTAKES = (ArithmeticError, AssertionError, AttributeError, LookupError, NameError, TypeError, ValueError)
+"""The errors of a typo or a bad element. Others, such as those of a rate limit, can recur while a run advances."""
 
 _log = logging.getLogger("calliope.flow")
 
@@ -26,15 +29,18 @@ class _Reach(NamedTuple):
     element_count: int = 0
     last: Any = None
 
-    def repeats(self, other: "_Reach") -> bool:
-        """Return whether both ended at the same element. If in doubt, they did not."""
-        # A stage that only saves its elements emits None for each, which tells nothing about its position.
-        if self.element_count != other.element_count or self.last is None:
+    def repeats(self, other: "_Reach", error: Exception) -> bool:
+        """Return whether both ended at the same element, this one with that error. If in doubt, they did not."""
+        if self.element_count != other.element_count:
             return False
+        # A stage that saves its elements emits None for each, or an object without equality. That tells no position.
+        kind: Any = type(self.last)
+        if self.last is None or (kind.__eq__ is object.__eq__ and self.last is not other.last):
+            return isinstance(error, _MISTAKES)
         try:
             return bool(self.last == other.last)
         except Exception:  # as for an array of numpy
-            return False
+            return isinstance(error, _MISTAKES)
 
 
 class FailureLog:
@@ -42,18 +48,19 @@ class FailureLog:
 
     def __init__(self, attempts: int, clock: Clock) -> None:
         self._attempts, self._clock = attempts, clock
-        self._began_at = clock.now()
+        self._waiting_since = clock.now()
         self._reach = self._earlier_reach = _Reach()
         self._stalled_count = 0
 
     def begin_attempt(self) -> None:
         """Note that the pause is over."""
-        self._began_at = self._clock.now()
+        self._waiting_since = self._clock.now()
 
     def note_elements(self, chunk: Sequence[Any]) -> None:
         """Note that the attempt has emitted some elements."""
         if chunk:
             self._reach = _Reach(self._reach.element_count + len(chunk), chunk[-1])
+            self._waiting_since = self._clock.now()
 
     def note_failure(self, number: int, error: Exception) -> None:
         """Log that the attempt with this number has failed, and that another follows."""
@@ -69,8 +76,8 @@ class FailureLog:
             _log.info("attempt %d of %d has failed; retrying: %s: %s", number, self._attempts, kind, str(error))
 
     def _has_worked(self, error: Exception) -> bool:
-        if self._reach.element_count:
-            # A source that starts from its beginning emits the same elements each time, up to the bad one.
-            return not self._reach.repeats(self._earlier_reach)
         # `timeout` before `retry` is how a program renews a feed that may just be quiet.
-        return isinstance(error, StreamTimeoutError) or self._clock.now() - self._began_at >= HEALTHY_SECONDS
+        if isinstance(error, StreamTimeoutError) or self._clock.now() - self._waiting_since >= HEALTHY_SECONDS:
+            return True
+        # A source that starts from its beginning emits the same elements each time, up to the bad one.
+        return self._reach.element_count > 0 and not self._reach.repeats(self._earlier_reach, error)

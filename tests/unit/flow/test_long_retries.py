@@ -5,6 +5,7 @@ import io
 import weakref
 from itertools import count
 
+import anyio
 import pytest
 
 from calliope.flow import Backoff, Source, StreamTimeoutError
@@ -107,3 +108,45 @@ async def test_a_pipeline_that_works_between_its_failures_does_not_warn(caplog, 
 
     await Source.defer(attempt).retry(100, clock=clock).run_drain()
     assert [record.levelname for record in caplog.records] == ["INFO"] * 40
+
+
+@pytest.mark.parametrize("result", [lambda: None, object], ids=["None", "an object without equality"])
+async def test_a_bad_element_warns_also_if_the_results_tell_no_position(caplog, result):
+    async def save(row):
+        row["cents"]
+        return result()
+
+    rows = Source.of({"cents": 1}, {"cents": 2}, {})
+    with pytest.raises(KeyError):
+        await rows.map_async(save, 1).retry(12, backoff=AT_ONCE).run_drain()
+    assert len(warnings_in(caplog)) == 1
+
+
+async def test_an_export_that_passes_its_bad_elements_does_not_warn(caplog):
+    positions = count()
+
+    def attempt():
+        if (position := next(positions)) < 20:
+            yield position
+            raise KeyError("cents")
+
+    await Source.defer(attempt).retry(100, backoff=AT_ONCE).run_drain()
+    assert not warnings_in(caplog)
+
+
+@pytest.mark.parametrize("story", ["idle", "timeout"])
+async def test_a_quiet_feed_that_begins_with_its_history_does_not_warn(caplog, story):
+    clock, attempts = StillClock(), count()
+
+    async def feed():
+        yield "history"
+        if next(attempts) == 20:
+            return
+        if story == "timeout":
+            raise StreamTimeoutError(5)
+        await anyio.lowlevel.checkpoint()
+        clock.seconds += 3600
+        raise ConnectionError
+
+    await Source.defer(feed).retry(100, clock=clock).run_drain()
+    assert not warnings_in(caplog)

@@ -46,6 +46,9 @@ ASKING = Backoff(first_seconds=1.25, longest_seconds=55.0, jitter=0.2)
 long. So they stop growing below a minute, as in Syncthing and Serf, and two questions fit into two minutes. A question
 lists the services that are known, so usually none answers. Regular announcements are forbidden (section 8.3)."""
 
+_INTERFACES_PER_SOCKET = 20
+"""By default, Linux lets a socket join a multicast group on this many interfaces. A Docker host may have more."""
+
 _log = logging.getLogger("replication.connections.discovery")
 
 
@@ -130,7 +133,7 @@ class Discovery:
         async with AsyncExitStack() as stack:
             sockets = [
                 await stack.enter_async_context(announcing(service, interfaces, hear))
-                for interfaces in _by_version(network.interfaces)
+                for interfaces in _by_socket(network.interfaces)
             ]
             _log.info("this replica is announced from %s", ", ".join(network.interfaces) or "no address")
             self._report(directory, network)
@@ -215,7 +218,11 @@ async def _keep_asking(directory: Directory, sockets: list[Multicast]) -> None:
         await anyio.sleep(ASKING.pause_seconds(asked, random.random()))
 
 
-def _by_version(interfaces: Sequence[str]) -> list[list[str]]:
-    """Return the IPv4 addresses and the IPv6 addresses, without an empty list."""
-    groups = [each for each in interfaces if ":" not in each], [each for each in interfaces if ":" in each]
-    return [group for group in groups if group]
+def _by_socket(interfaces: Sequence[str]) -> list[list[str]]:
+    """Divide interfaces into groups that one socket can receive from: each has one IP version, and none is empty."""
+    versions = [each for each in interfaces if ":" not in each], [each for each in interfaces if ":" in each]
+    return [
+        group[start : start + _INTERFACES_PER_SOCKET]
+        for group in versions
+        for start in range(0, len(group), _INTERFACES_PER_SOCKET)
+    ]

@@ -84,6 +84,18 @@ def test_nodes_meet_at_farther_addresses_if_a_vpn_keeps_the_nearest_apart(lan):
     assert lan.meet_within(RULE_SECONDS, *(host.node() for host in hosts))
 
 
+def test_a_node_meets_its_peer_although_its_host_has_more_networks_than_one_socket_can_join(lan):
+    switch = lan.switch()
+    crowded = lan.host("crowded")
+    for n in range(24):  # as Docker makes one for each project
+        crowded.ip(f"link add br{n} type bridge", f"address add 10.{n}.0.1/16 dev br{n}", f"link set br{n} up")
+    one = crowded.plug(switch, "192.0.2.1/24").node()
+    two = lan.host("plain").plug(switch, "192.0.2.2/24").node()
+
+    assert lan.meet_within(RULE_SECONDS, one, two)
+    assert one.warnings() == two.warnings() == []
+
+
 def test_two_nodes_with_one_id_both_say_so(lan):
     twins = [host.node("raspberrypi") for host in two_hosts(lan)]
 

@@ -8,7 +8,9 @@ import typing
 from crdts.on_demand import offer as _offer
 
 if typing.TYPE_CHECKING:
-    from replication.personal.confirming import Confirming as Confirming
+    from replication.personal.confirming import Confirming
 
 # It loads the projections, which a node without personal data does not need.
 _offer(__name__, {".confirming": "Confirming"})
+
+__all__ = ["Confirming"]

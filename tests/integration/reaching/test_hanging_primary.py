@@ -9,18 +9,22 @@ from pathlib import Path
 import anyio
 import psycopg2
 import pytest
+from sqlalchemy import event
+from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain.sql_view import SqlView
 from calliope.stores.postgres.client import takeover
 from tests.counting_proxy import counting_proxy
 from tests.folders import temporary_files_in_memory
-from tests.integration.reaching.parts import DRIVERS, PARTS, SOLD, Part
+from tests.integration.reaching.parts import DRIVERS, PARTS, SOLD, Part, given
 from tests.integration.reaching.places import PATIENCE_SECONDS, Pair, Place, pair_of_servers, sql, until
 from tests.postgres import OwnServer
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 SOCKET = ".s.PGSQL.5432"
+
+ENGINE_DRIVERS = [driver for driver in DRIVERS if driver != "psycopg2"]
 
 needs_psycopg = pytest.mark.skipif("psycopg" not in DRIVERS, reason="the tests start PgBouncer with psycopg 3")
 
@@ -134,6 +138,43 @@ async def test_a_block_that_only_keeps_its_connection_raises_no_question(pair, d
             proxy.reset()
             await anyio.sleep(0.5)
             assert proxy.trips == []
+
+
+@pytest.mark.parametrize("driver", ENGINE_DRIVERS)
+async def test_only_the_views_statements_are_watched_in_an_engine_of_the_application(pair, driver, decisions):
+    place = Place(pair)
+    async with given(place, "async engine", driver) as engine, SqlView(engine, SOLD) as view:
+        [(session,)] = await view.fetch("SELECT pg_backend_pid()")
+        decisions.clear()
+        opened = []
+        event.listen(engine.sync_engine, "connect", lambda *_: opened.append(True))
+
+        async with engine.connect() as own:
+            assert (await own.exec_driver_sql("SELECT pg_backend_pid() FROM pg_sleep(1.2)")).scalar() == session
+        assert opened == decisions == []
+
+        async with anyio.create_task_group() as tasks:
+            with locked(place, "sold"):
+                tasks.start_soon(view.fetch, "SELECT * FROM sold FOR UPDATE")
+                await until(lambda: decisions)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("driver", ENGINE_DRIVERS)
+async def test_a_view_gets_past_the_ping_of_a_connection_that_only_the_application_has_used(own_pair, driver):
+    pair, door = own_pair, lead(own_pair.primary.folder.with_name("door"), own_pair.primary)
+    engine = create_async_engine(f"postgresql+{driver}://postgres@/postgres?host={door}", pool_pre_ping=True)
+    async with SqlView(engine, SOLD) as view:
+        await engine.dispose()
+        async with engine.connect() as own:
+            await own.exec_driver_sql("SELECT 1")
+        await wait_until_copied(pair)
+
+        with pair.primary.hanging(), anyio.fail_after(PATIENCE_SECONDS):
+            sql(pair.standby.url, "SELECT pg_promote()")
+            lead(door, pair.standby)
+            assert await view.fetch("SELECT 1") == [(1,)]
+    await engine.dispose()
 
 
 @needs_psycopg

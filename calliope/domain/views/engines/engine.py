@@ -14,7 +14,7 @@ import anyio
 from sqlalchemy import URL, AsyncAdaptedQueuePool, Connection, CursorResult, Engine, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 
-from calliope.domain.views.engines.failover import learn_server
+from calliope.domain.views.engines.failover import borrow, watch_connection
 from calliope.domain.views.engines.one_connection import in_turn
 from calliope.domain.views.engines.sqlite_driver import connect
 from calliope.stores.postgres.client.outages import is_read_only
@@ -133,7 +133,7 @@ async def _transaction(connection: AsyncConnection, level: Any) -> AsyncIterator
             # Never the engine's level. Rows and offset must change together, which AUTOCOMMIT would prevent. A strict
             # level would reject the second of two processes that run the same projection, but it should only wait.
             await connection.execution_options(isolation_level=level)
-            await learn_server(connection)
+            await watch_connection(connection)
         if (file := await file_of(connection)) is not None:
             file.follow_log()
             file.check()
@@ -162,7 +162,7 @@ async def _start(connection: AsyncConnection) -> None:
     with anyio.CancelScope(shield=True) as scope:
         late = asyncio.get_running_loop().call_later(SILENT_SECONDS, setattr, scope, "shield", stays_shielded)
         try:
-            await connection.start()
+            await borrow(connection)
         finally:
             late.cancel()
 

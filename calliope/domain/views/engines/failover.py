@@ -2,14 +2,17 @@
 
 SQLAlchemy has no event for the end of a commit or for a ping, so the dialect's methods that wait are wrapped. A
 connection that is only lent, such as the one that holds the lock of a rebuild, waits for nothing and raises no doubt.
+
+An application may share the engine. Its own statements are never watched, also on a connection that a view has used.
 """
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
@@ -23,8 +26,14 @@ _WATCH = "_calliope_failover_watch"
 
 _HAS_ASKED = "calliope_knows_server"
 
-_servers = WeakKeyDictionary[Any, Server | None]()
-"""The server of each driver's connection that a view has used; None while the connection asks for it."""
+_servers = WeakKeyDictionary[Any, Server]()
+"""The server of each driver's connection that a view has used."""
+
+_lent_to_views = WeakSet[Any]()
+"""The pooled connections that views have. A pool makes a new one of these each time it lends a driver's connection."""
+
+_is_view_borrowing = ContextVar("calliope_view_is_borrowing", default=False)
+"""Whether a ping is for a view. The pool pings a connection before anybody has it."""
 
 
 def watch_for_failovers(engine: AsyncEngine, database: object) -> None:
@@ -40,12 +49,22 @@ def watch_for_failovers(engine: AsyncEngine, database: object) -> None:
     dialect.do_ping = partial(_ping, dialect, dialect.do_ping)
 
 
-async def learn_server(connection: AsyncConnection) -> None:
-    """Ask once for each connection which server it reaches, and whether through a pooler."""
+async def borrow(connection: AsyncConnection) -> None:
+    """Start a view's connection, and watch the pool's ping."""
+    token = _is_view_borrowing.set(True)
+    try:
+        await connection.start()
+    finally:
+        _is_view_borrowing.reset(token)
+
+
+async def watch_connection(connection: AsyncConnection) -> None:
+    """Watch a view's connection until it is returned. At its first use, ask which server it reaches, and how."""
+    started: Any = connection.sync_connection
+    _lent_to_views.add(started.connection)
     if connection.info.get(_HAS_ASKED):
         return
-    driver: Any = (await connection.get_raw_connection()).driver_connection
-    _servers[driver] = None
+    driver = started.connection.driver_connection
     answer = await connection.exec_driver_sql(WHICH_SERVER, execution_options={"no_parameters": True})
     server = _servers[driver] = Server.of(driver, answer.one())
     if server.is_pooled and connection.dialect.driver == "psycopg":
@@ -59,14 +78,13 @@ def watched(dialect: object, driver: Any) -> Iterator[None]:
     """Watch a driver's connection during a block that waits for its server. A quick answer costs only a timer."""
     watch: FailoverWatch | None = getattr(dialect, _WATCH, None)
     loop = _running_loop()
-    # In an engine of the application, a connection that no view has used is left alone.
-    if watch is None or loop is None or driver not in _servers:
+    if watch is None or loop is None:
         yield
         return
     tasks: list[asyncio.Task[None]] = []
 
     def begin_to_watch() -> None:
-        tasks.append(loop.create_task(watch.watch(lambda: Waiting(driver, _servers[driver]))))
+        tasks.append(loop.create_task(watch.watch(lambda: Waiting(driver, _servers.get(driver)))))
 
     timer = loop.call_later(takeover.SUSPECT_SECONDS, begin_to_watch)
     try:
@@ -79,19 +97,20 @@ def watched(dialect: object, driver: Any) -> Iterator[None]:
 
 def _execute(dialect: Any, execute: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
     pooled = getattr(getattr(named.get("context", arguments[-1]), "root_connection", None), "connection", None)
-    if pooled is None:  # a call without a context, which is part of another one
+    # A call without a context has no pooled connection. It is part of another call.
+    if pooled is None or pooled not in _lent_to_views:
         return execute(*arguments, **named)
     with watched(dialect, pooled.driver_connection):
         return execute(*arguments, **named)
 
 
 def _end_transaction(dialect: Any, end: Callable[[Any], None], pooled: Any) -> None:
-    with watched(dialect, getattr(pooled, "driver_connection", None)):
+    with watched(dialect, pooled.driver_connection) if pooled in _lent_to_views else nullcontext():
         end(pooled)
 
 
 def _ping(dialect: Any, ping: Callable[[Any], bool], connection: Any) -> bool:
-    with watched(dialect, dialect.get_driver_connection(connection)):
+    with watched(dialect, dialect.get_driver_connection(connection)) if _is_view_borrowing.get() else nullcontext():
         return ping(connection)
 
 

@@ -1,4 +1,8 @@
-"""Numbers, text and bytes in the form in which they are stored."""
+"""Numbers, text and bytes in the form in which they are stored.
+
+An *atom* is a value without parts. Calls such as `int.__int__(value)` drop a subclass without running its own methods:
+`str(member)` may return the name of an enum's member in place of its text.
+"""
 
 from math import isnan
 from typing import Any

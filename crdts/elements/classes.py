@@ -21,7 +21,11 @@ RESERVED = SCALARS | {"tuple", "list", "frozenset"}
 ONLY_IN_RECORDS = "only records send and keep the bytes of a File. Put it into a record, and store the record's id here"
 
 CLASSES: dict[str, type] = {}
+"""The storable class of each stored name. If a class was defined again, it is the newest one."""
+
 NAMES: dict[type, str] = {}
+"""The stored name of each storable class, also of its earlier definitions."""
+
 NUMBERED_BY_ORDER: set[type] = set()
 """The storable enums that `auto()` has numbered."""
 

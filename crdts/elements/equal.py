@@ -33,7 +33,11 @@ _SPARE = 64
 class Index:
     """The encoded elements of a set or map and of its copies, by their objects. It may still have removed ones.
 
-    `ambiguous` has the objects that may have twins.
+    Attributes:
+        forms: The stored forms that equal each object, in the order of their bytes.
+        size: How many stored forms these are in all.
+        ambiguous: The keys of `forms` that may have twins: among their own forms, or among the plain elements.
+        classes: How many classes were storable when the index was built.
     """
 
     __slots__ = ("ambiguous", "classes", "forms", "size")
@@ -102,6 +106,8 @@ class Keyed:
         Raises:
             TypeError: The value has no hash.
         """
+        # An int is its own form, unless an encoded element such as `Decimal(1)` may equal it. The second test is
+        # `_lacks_encoded`, written out to save a call.
         if type(value) is int and (not EncodedValue._was_created or not (self._equals or self._index()).size):
             return value
         key = looked_up(value)
@@ -110,7 +116,7 @@ class Keyed:
     def _named(self, value: Any, *, is_added: bool = False) -> Any:
         """Return what an operation calls a value: the equal element, or else its canonical form; see `identify`."""
         kind = type(value)
-        if kind is int:
+        if kind is int:  # as in `_found`
             if INT_MIN <= value <= INT_MAX and not (EncodedValue._was_created and (self._equals or self._index()).size):
                 return value
         elif kind is str and value.isascii():
@@ -133,6 +139,7 @@ class Keyed:
         return key if self._has(key) else next(iter(forms), ABSENT)
 
     def _forms_there(self, value: Any) -> list[Any]:
+        """Return the stored forms of the elements that equal a value. Several are twins."""
         return list(filter(self._has, self._other_forms(value)))
 
     def _one_of(self, twins: list[Any], key: Any) -> Any:
@@ -213,6 +220,7 @@ class Keyed:
             yield from self._index().forms.get(value, ())
 
     def _lacks_encoded(self) -> bool:
+        """Return whether it is sure that no element is encoded. Without an `EncodedValue`, no index is built."""
         return not (EncodedValue._was_created and (self._equals or self._index()).size)
 
     def _index(self) -> Index:
@@ -221,6 +229,7 @@ class Keyed:
         return self._equals
 
     def _note(self, key: EncodedValue) -> None:
+        """Add a new element to the index. An index that is mostly removed elements is dropped, and built anew."""
         index = self._equals
         if index is not None and index.size > 2 * sum(map(len, self._stores())) + _SPARE:
             self._equals = None  # type: ignore[misc] # the subclass has the slot
@@ -229,6 +238,7 @@ class Keyed:
 
 
 def _may_equal_plain(value: Any) -> bool:
+    """Return whether an encoded object may equal a plain element, as `Decimal(1)` and `Decimal("0.5")` do."""
     if isinstance(value, Decimal):
         return value == value.to_integral_value() or value == Decimal.from_float(float(value))
     return all(map(_may_equal_plain, value)) if type(value) is tuple else isinstance(value, ATOMS)

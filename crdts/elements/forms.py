@@ -14,7 +14,17 @@ set and every key of a map is first converted to one canonical form:
 
 Some equal values still have different forms, as 1 and `Decimal(1)` do; `equal.py` finds one by the other.
 
-Items of lists and values of registers are not compared, so they keep their type; see `listed`, `freeze` and `thaw`.
+Items of lists and values of registers are not compared, so they keep their type. Each use has one function that turns
+the application's value into its *stored form*, one that turns it back, and one that checks what a peer has sent:
+
+    use                                 to the stored form      back               check
+    element of a set, key of a map      identify, written       distinct           check_element
+    item of a list                      listed                  restored_item      check_element
+    value of a multi-value register     hashable                restored_item      check_hashable
+    any other value                     freeze                  thaw               check_value
+
+A value is *plain* if msgpack has a type for it. All other values are stored as an `EncodedValue` (`typed.py`).
+Several functions begin with the same test for ASCII text and small ints: these are their own stored form in every use.
 """
 
 from collections.abc import Collection
@@ -40,7 +50,10 @@ _ITEM = Role("an element", is_canonical=False, is_hashable=True)
 _HASHABLE = Role("a value of a set", is_canonical=False, is_hashable=True)
 _VALUE = Role("a value", is_canonical=False, is_hashable=False)
 _UNNOTED = _VALUE._replace(has_notes=False, is_written=False)
+
 ABSENT = object()
+"""In place of a stored form: no set or map has this key."""
+
 _ATOMS = frozenset({type(None), bool, int, str, bytes})
 _TEXT = frozenset({str})
 _COLLECTIONS = (list, tuple, dict)
@@ -80,7 +93,7 @@ def looked_up(value: Any) -> Any:
     except TooLargeError:  # its hash could take as long as a copy
         return ABSENT
     except (TypeError, ValueError):
-        hash(value)
+        hash(value)  # raises for a list, as `[] in set()` does
         return ABSENT
 
 
@@ -92,7 +105,8 @@ def listed(value: Any) -> Any:
     kept = _rebuild(value, _ITEM)
     if _is_element(kept, 0):
         return kept
-    return named("tuple", kept) if type(kept) is tuple else named("decimal", with_type(kept))  # True or 2.0
+    # It is True or 2.0, or a tuple with one. Peers accept only canonical plain items, so it is encoded (`noted.py`).
+    return named("tuple", kept) if type(kept) is tuple else named("decimal", with_type(kept))
 
 
 def restored_item(item: Any) -> Any:
@@ -122,7 +136,8 @@ def distinct(elements: Collection[Any]) -> Collection[Any]:
         return elements
     taken, shown = set(elements), {}
     candidates = [(*_restored_element(each), each) for each in elements if type(each) is EncodedValue]
-    for value, _, element in sorted(candidates, key=lambda each: (not each[1], each[2].data)):  # as a lookup prefers
+    # Of equal values, the one that a lookup prefers is restored: a plain one, then a canonical form, then by bytes.
+    for value, _, element in sorted(candidates, key=lambda each: (not each[1], each[2].data)):
         if value not in taken:
             taken.add(value)
             shown[element] = value
@@ -181,6 +196,7 @@ def in_order(keys: Collection[Any]) -> list[Any]:
     """Return elements in an order that every replica agrees on."""
     if len(keys) < 2 or _TEXT.issuperset(map(type, keys)):
         return sorted(keys)
+    # Python cannot compare a number with a text, but all elements have bytes.
     return sorted(keys, key=encode)
 
 
@@ -208,6 +224,7 @@ def check_value(argument: Any) -> None:
 
 
 def _is_element(value: Any, depth: int) -> bool:
+    """Return whether a stored form is canonical. True and 2.0 are not: they are stored as 1 and 2."""
     kind = type(value)
     if kind is tuple:
         return depth < VALUES_DEEP_MAX and all(_is_element(item, depth + 1) for item in value)
@@ -246,6 +263,7 @@ def _rebuild(value: Any, role: Role) -> Any:
 
 
 def _part(value: Any, role: Role, depth: int, typed: list[EncodedValue]) -> Any:
+    """Return the stored form of a value or of an item of a tuple. `typed` collects the parts that are not plain."""
     kind = type(value)
     if (kind is str and value.isascii()) or (kind is int and INT_MIN <= value <= INT_MAX):  # the usual items of a tuple
         return value
@@ -272,7 +290,8 @@ def _freeze(value: Any, depth: int) -> Any:
     is_plain = type(value) not in NAMES
     if is_plain and isinstance(value, ATOMS):
         return kept_atom(value)
-    if not (is_plain and isinstance(value, (list, tuple, dict))):
+    is_collection = is_plain and isinstance(value, (list, tuple, dict))
+    if not is_collection:
         return encoded(value, _VALUE, depth)
     if depth == VALUES_DEEP_MAX:
         raise ValueError(f"a value is nested over {VALUES_DEEP_MAX} deep")

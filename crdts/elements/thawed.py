@@ -30,8 +30,8 @@ class Thawed:
 
     def __init__(self, frozen: dict[Any, Any], contents_of: Callable[[Any], Contents]) -> None:
         self._frozen, self._contents_of = frozen, contents_of
-        self._parts: list[Any] = []
-        self._references: list[int] = []
+        self._parts: list[Any] = []  # inner ones first; an object is a pair of itself and its contents
+        self._references: list[int] = []  # for each of `_parts`, its reference count when it was handed out
 
     def __bool__(self) -> bool:
         return bool(self._parts)

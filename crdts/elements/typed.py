@@ -64,6 +64,8 @@ def encoded(value: Any, role: Role, depth: int = 0) -> Any:
     if type(value) is EncodedValue:
         return value
     if isinstance(value, ATOMS) and not isinstance(value, Enum):
+        # `forms.py` converts plain elements itself. So this is a part of an object, and a field that is True stays
+        # True.
         return canonical_atom(value) if role.is_canonical and type(value) is not bool else kept_atom(value)
     if role.is_canonical and isinstance(value, Integral) and not issubclass(type(value), int):  # as those of NumPy are
         return kept_atom(int(value))

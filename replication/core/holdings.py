@@ -11,6 +11,9 @@ from replication.core.fingerprints import fingerprint as fingerprint
 class Holdings:
     """What is durable here, what soon will be, and what is held only in states.
 
+    For each log, `reported_floor` ≤ `vector` ≤ `promised`. An entry from a peer is *promised* from the moment when it
+    is passed to the store. That lets the next entry be taken before the commit, but peers are told only `vector`.
+
     Args:
         vector: what the journal holds.
         floor: what it holds only in states.

@@ -42,10 +42,10 @@ class Leaving:
         self._holdings = holdings
         self._members = members
         self._neighbours = neighbours
-        self._to_hand_over: VersionVector | None = None
-        self._checked = VersionVector()
+        self._to_hand_over: VersionVector | None = None  # what was checked when leaving began; None while we stay
+        self._checked = VersionVector()  # `checked` of the latest `begin`
         self._has_asked = False
-        self._rounds: dict[str, tuple[int, int]] = {}
+        self._rounds: dict[str, tuple[int, int]] = {}  # for each peer: the rounds so far, and that of the next request
 
     @property
     def has_left(self) -> bool:
@@ -69,10 +69,13 @@ class Leaving:
         if self._to_hand_over is None or self._members.are_we_removed:
             return
         later = self._holdings.vector.beyond(self._to_hand_over)
+        # Of the entries that came later, we hand over those whose writer is no other living member.
         ours = VersionVector({log: n for log, n in later.items() if not self._members.is_alive(replica_of(log))})
         vector = self._to_hand_over.merge(ours)
-        if not self._checked.descends(ours) or not self._holdings.vector.descends(self._checked):
-            return
+        if not self._checked.descends(ours):
+            return  # the shell must check their keys first, and then calls `begin` again
+        if not self._holdings.vector.descends(self._checked):
+            return  # the shell has checked entries that `persisted` has not reported yet
         for link in self._neighbours:
             if link.holdings.is_known and link.holdings.vector.descends(vector) and self._is_due(link):
                 self._has_asked = True

@@ -96,9 +96,9 @@ class Membership:
         self._farewells = farewells
         self._tally = tally
         self._settings = settings
-        self._forgotten: set[str] = set()
+        self._forgotten: set[str] = set()  # the names of the facts that could not be stored
         self._connected_only: set[str] = set()  # members that a connection has added in this run
-        self._remembered_moves = 0
+        self._remembered_moves = 0  # `Members.moves` when the addresses were last stored
         self._named_logs: dict[str, str] = {}
         self.rivals = Rivals(members)
         self.witnesses = Witnesses(incarnation.replica_id, members, settings)

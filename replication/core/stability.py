@@ -55,14 +55,14 @@ class Stability:
         self._holdings = holdings
         self._members = members
         self._tally = tally
-        self._looked_at: tuple[VersionVector, int] | None = None
-        self._rounds_to_rest = 0
+        self._looked_at: tuple[VersionVector, int] | None = None  # the inputs of the last computation
+        self._rounds_to_rest = 0  # before the next computation; see `COMPARED_A_ROUND`
         self._offered = _Offer()
         self._heard: _Offer | None = None
         self._stored = held
         self._is_stored = True
-        self._storing_rounds = 1
-        self._rounds_to_store = 0
+        self._storing_rounds = 1  # the length of the next pause between two changes of the fact; it doubles
+        self._rounds_to_store = 0  # what is left of the current pause
         if held is not None:
             members.recall(decode_held(held))
 
@@ -106,8 +106,10 @@ class Stability:
             self._rounds_to_rest -= 1
             return
         ours, changes = self._holdings.vector, self._members.changes
-        is_known = self._looked_at == (ours, changes) and (self._is_stored or self._rounds_to_store > 0)
-        if self._tally.is_somebody_unknown or is_known:
+        is_storing_due = not self._is_stored and self._rounds_to_store <= 0
+        if self._looked_at == (ours, changes) and not is_storing_due:
+            return  # the result would be the same
+        if self._tally.is_somebody_unknown:
             return  # a replica that is expected but unknown may hold nothing, so nothing more is stable
         self._looked_at = ours, changes
         self._rounds_to_rest = self._members.variety * len(ours) // COMPARED_A_ROUND

@@ -57,7 +57,7 @@ class Intake:
 
     def take(self, now: float, link: Link, message: Entries, effects: Effects) -> None:
         """Have the entries of a message stored, up to the first one that cannot be taken."""
-        if message.beginning < link.wanted:
+        if message.beginning < link.wanted:  # it was sent before the peer began again; see `Link`
             if not self._settings.ordered and not link.has_to_ask:
                 self._gossip.tell(link, now, effects)  # our request to begin again may be lost
             return
@@ -73,15 +73,15 @@ class Intake:
                 break
             if not self._forks.accepts_entry(link, entry, effects):
                 break
-            link.delivery.has(entry.log_id, entry.number)
+            link.delivery.note_peer_has(entry.log_id, entry.number)
             following = self._holdings.promised(entry.log_id) + 1
             if entry.number < following:
-                continue
+                continue  # a duplicate: it is durable here, or waits to be stored
             if entry.number > following or self._members.is_fenced(entry.log_id, entry.number):
                 self._miss(now, link, entry, effects)
                 break
             if self._holdings.waiting_bytes > self._settings.incoming_bytes:
-                link.miss()
+                link.miss()  # the store is behind; `ask_again` waits until it has caught up
                 break
             self._holdings.wait(entry)
             taken.append(entry)
@@ -103,18 +103,18 @@ class Intake:
     def ask_again(self, now: float, link: Link, effects: Effects) -> None:
         """Ask a peer to begin again, once no received entries wait to be stored."""
         if link.has_to_ask and self._holdings.waiting_bytes == 0:
-            link.ask()
+            link.note_asked()
             self._gossip.tell(link, now, effects)
 
     def _miss(self, now: float, link: Link, entry: LogEntry, effects: Effects) -> None:
         """Handle an entry that is not the next of its log, or lies above the fence of a removed replica."""
         log_id, number = entry.log_id, entry.number
         is_fenced = self._members.is_fenced(log_id, number)
-        if not self._settings.ordered and not is_fenced:
+        if not self._settings.ordered and not is_fenced:  # a message was lost or overtaken, so ask at once
             link.miss()
-            link.ask()
+            link.note_asked()
             self._gossip.tell(link, now, effects)
-        elif is_fenced or link.has_to_ask:
+        elif is_fenced or link.has_to_ask:  # not the peer's fault: we are the ones who refuse an entry
             link.miss()
         else:
             following = self._holdings.promised(log_id) + 1

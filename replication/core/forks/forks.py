@@ -133,10 +133,12 @@ class Forks:
         if log_id := self._beyond_comparing(digest.own, fork):
             self._cut_off(link.peer, Fork(log_id, vector[log_id], UNKNOWN), effects)
             return False
-        if fork is not None and vector[fork.log_id] < fork.number:
+        if fork is not None and vector[fork.log_id] < fork.number:  # the peer no longer holds the entry that differed
             self._end(link.peer)
         if not link.holdings.is_known:
-            link.doubt(is_open=any(held[log_id] for log_id in digest.floor.beyond(held)))
+            # The entry after our last one would show a fork, but not if the peer has compacted it.
+            has_compacted_our_next = any(held[log_id] for log_id in digest.floor.beyond(held))
+            link.set_doubt(is_open=has_compacted_our_next)
         return True
 
     def _beyond_comparing(self, row: Row, fork: Fork | None) -> str:
@@ -159,7 +161,8 @@ class Forks:
             for number, checksum in enumerate(each_checksum(run.checksums), run.first):
                 if not self._accepts(link, run.log_id, number, checksum, effects):
                     return False
-        for log_id in self._own_log.left if chunk.cursor == Cursor() else ():
+        is_first_chunk = chunk.cursor == Cursor()  # it has all checksums that the sender knows
+        for log_id in self._own_log.left if is_first_chunk else ():
             number = self._holdings.vector[log_id]
             if number < chunk.cut[log_id]:
                 if log_id in self._own_log.doubted and not _has_checksum(chunk, log_id, number):
@@ -167,7 +170,7 @@ class Forks:
                     return False
                 # Also without a doubt: the entries that this snapshot brings would look like unconfirmed ones of ours.
                 self._own_log.confirm(log_id, effects)
-        if chunk.cursor == Cursor():
+        if is_first_chunk:
             self._warn_of_uncompared(link, chunk, effects)
         return all(self.accepts_entry(link, entry, effects) for entry in chunk.entries if entry.is_whole)
 
@@ -185,7 +188,7 @@ class Forks:
         held = self._holdings.vector
         doubted = [link for link in self._neighbours.links if link.is_doubted(held)]
         for link in doubted:
-            link.doubt(is_open=link is not sender and not chunk.cut.descends(link.holdings.floor))
+            link.set_doubt(is_open=link is not sender and not chunk.cut.descends(link.holdings.floor))
         return bool(doubted)
 
     def accepts_entry(self, link: Link, entry: LogEntry, effects: Effects) -> bool:
@@ -204,12 +207,14 @@ class Forks:
             self._cut_off(link.peer, Fork(fork.log_id, fork.number, ours), effects)
 
     def _accepts(self, link: Link, log_id: str, number: int, theirs: int, effects: Effects) -> bool:
+        """Compare the checksums of one entry. A difference cuts the peer off, and a match can end its report."""
         ours = self._ours(log_id, number)
         if differ(ours, theirs):
             self._cut_off(link.peer, Fork(log_id, number, ours), effects)
             return False
         if self._found and ours == theirs != UNKNOWN:
             fork = self._found.get(link.peer)
+            # Each entry contains the checksum of the one before. So the entry that differed is equal too.
             if fork is not None and fork.log_id == log_id and fork.number <= number:
                 self._end(link.peer)
         return True

@@ -82,7 +82,10 @@ class OwnLog:
         held = self._holdings.vector
         self._left = {log_id: left for log_id, left in self._left.items() if held[log_id] < left.claimed}
         self._claimants = {log_id: name for log_id, name in self._claimants.items() if log_id in self._left}
-        if not (is_firm or self._is_continued) or [*self._claimants.values()].count(peer) >= UNPROVEN_MAX:
+        # A continued log may have entries of a run that we have forgotten. A fresh one has them only if this process
+        # went back to a memory snapshot, so that claim must come with checksums.
+        is_plausible = is_firm or self._is_continued
+        if not is_plausible or [*self._claimants.values()].count(peer) >= UNPROVEN_MAX:
             return False
         self._left[self.log_id], self._claimants[self.log_id] = _Left(vector[self.log_id], confirmed), peer
         while self.log_id in self._left or vector[self.log_id] or held[self.log_id]:

@@ -58,7 +58,9 @@ class Dialling:
         if not silent and not self._dialled:
             return
         dialled = tuple([sought for sought in self._dialled if sought in silent])
-        if len(silent) > len(dialled) and (not dialled or now - self._chosen_at > self._settings.dead_after_seconds):
+        do_others_wait = len(silent) > len(dialled)
+        is_turn_over = not dialled or now - self._chosen_at > self._settings.dead_after_seconds
+        if do_others_wait and is_turn_over:
             patience = LATE_FACTOR * max(self._delays) if self._neighbours.ids else 0.0
             if overdue := self._silent(now - patience):
                 dialled = self._next(overdue)

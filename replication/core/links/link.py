@@ -14,6 +14,14 @@ from replication.core.links.told import Told
 class Link:
     """A connection to a peer. Its parts change only their own state; what concerns several of them is done here.
 
+    If we cannot take an entry, the peer must go back to what we hold, as in Go-Back-N:
+
+    1. `miss` raises `wanted` and sets `has_to_ask`. From now on, the entries that are still on their way are ignored.
+    2. A digest tells the peer `wanted`, as its field `beginning`. `note_asked` clears `has_to_ask`.
+    3. The peer stores that number as `Delivery.beginning`, begins again, and sends it with all further entries.
+
+    A peer counts for no quorum while `is_comparing` or `is_doubted` holds, because its logs may have forked from ours.
+
     Attributes:
         peer: the peer's replica id.
         epoch: identifies this connection, and each new beginning on it. Results of reads from an earlier epoch are
@@ -67,11 +75,11 @@ class Link:
         if self.holdings.is_known and self.holdings.hear_rumour(vector):
             self.knowledge.tell(None)
 
-    def compare(self, *, is_open: bool) -> None:
+    def set_comparing(self, *, is_open: bool) -> None:
         """Note whether the peer has still to compare its longer logs with ours."""
         self.is_comparing = is_open
 
-    def doubt(self, *, is_open: bool) -> None:
+    def set_doubt(self, *, is_open: bool) -> None:
         """Note whether only the checksums of a snapshot can show that the peer holds our branches."""
         self.is_ahead_in_states = is_open
 
@@ -84,6 +92,6 @@ class Link:
         self.has_to_ask = True
         self.wanted += 1
 
-    def ask(self) -> None:
+    def note_asked(self) -> None:
         """Note that the peer is asked to begin again."""
         self.has_to_ask = False

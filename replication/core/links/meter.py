@@ -30,9 +30,9 @@ class Meter:
         self.is_slow = self.is_amid_message = False
         self.moved_bytes = 0
         self._moved_at = -inf
-        self._awaited: VersionVector | None = None
+        self._awaited: VersionVector | None = None  # what the sender had at `_awaited_at`; None without a backlog
         self._awaited_at = self._since = 0.0
-        self._byte_count = 0
+        self._byte_count = 0  # delivered from `_since` on; the two give the rate
 
     @property
     def bytes_per_second(self) -> int | None:
@@ -46,6 +46,7 @@ class Meter:
         self.moved_bytes += byte_count
         self._byte_count += byte_count
         if byte_count and now - self._since > REMEMBERED_SECONDS:
+            # Halving both the time and the bytes keeps the rate, and lets newer bytes weigh more.
             self._since, self._byte_count = (self._since + now) / 2, self._byte_count // 2
 
     def hear_part(self, now: float) -> None:

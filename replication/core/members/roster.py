@@ -110,6 +110,7 @@ class Roster:
         return self._number(sorted(self.ids))
 
     def _number(self, ids: list[str]) -> Renumber:
+        """Number replicas in a new order. The result reorders the binary digits of a set in the same way."""
         size, before = len(self.ids), self.numbers
         places = [size - 1 - before[replica_id] for replica_id in reversed(ids)]  # the highest digit comes first
         choose = itemgetter(*places) if len(places) > 1 else lambda digits: digits[places[0]]

@@ -30,8 +30,8 @@ def test_acknowledged_entries_make_room_in_the_window():
 def test_restarting_a_transfer_forgets_the_entries_in_flight():
     link = Link("ben", 1)
     link.hold(0.0, vector(anna=1), NOTHING)
-    link.delivery.read()
-    link.delivery.fetch()
+    link.delivery.start_page_read()
+    link.delivery.start_snapshot_read()
     link.delivery.look_through(7, is_complete=True, leaves_some=True)
     link.delivery.send(list(entries("anna~1", 1, 2)), 1.0)
     link.begin(2)
@@ -41,22 +41,22 @@ def test_restarting_a_transfer_forgets_the_entries_in_flight():
 
 def test_the_cursor_moves_as_far_as_the_peer_holds_our_log():
     link = Link("ben", 1)
-    link.delivery.move(5, vector(anna=5))
+    link.delivery.advance_cursor(5, vector(anna=5))
     assert (link.delivery.cursor, link.delivery.mark) == (0, (5, vector(anna=5)))  # it held nothing then
-    link.delivery.move(7, vector(anna=7))
+    link.delivery.advance_cursor(7, vector(anna=7))
     assert link.delivery.cursor == 0
     link.hold(0.0, vector(anna=6), NOTHING)
-    link.delivery.move(9, vector(anna=9))
+    link.delivery.advance_cursor(9, vector(anna=9))
     assert link.delivery.cursor == 5
     link.hold(0.0, vector(anna=10), NOTHING)
-    link.delivery.move(10, vector(anna=10))
+    link.delivery.advance_cursor(10, vector(anna=10))
     assert (link.delivery.cursor, link.delivery.looked) == (10, 10)
 
 
 def test_a_peer_has_what_it_has_sent():
     link = Link("ben", 1)
-    link.delivery.has("ben~1", 3)
-    link.delivery.has("ben~1", 2)
+    link.delivery.note_peer_has("ben~1", 3)
+    link.delivery.note_peer_has("ben~1", 2)
     assert link.delivery.expected == vector(ben=3)
     assert link.holdings.vector == NOTHING
 

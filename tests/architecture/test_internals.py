@@ -30,6 +30,7 @@ USES = {
     },
     "ctypes": {"calliope.stores.sqlite.files.changes", "calliope.stores.sqlite.files.emptying"},
     "patches": {
+        "calliope.domain.views.engines.failover",  # the dialect of a view's engine: no event surrounds a ping or commit
         "calliope.domain.views.engines.postgres_engines",  # the dialect of our own engine
         "calliope.events.position",  # YAML
         "calliope.web.documents.editing.copies",  # pycrdt

@@ -2,6 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from typing import NoReturn
 
 import anyio
 
@@ -10,6 +11,8 @@ from calliope.stores.versioned import LogEntry
 
 LOG_TAIL_BYTES_MAX = 16 * 1024 * 1024
 """The maximum total size of the entries in the tail; slower readers read pages."""
+
+_CLOSED = "the journal was closed while a reader waited for new log entries"
 
 
 class LogTail:
@@ -33,6 +36,7 @@ class LogTail:
         self._entries: list[LogEntry] = []
         self._byte_count = 0
         self._wakeup: anyio.Event | None = None
+        self._closing: anyio.Event | None = None
         self._closed = False
 
     @property
@@ -75,6 +79,8 @@ class LogTail:
         """Wake all waiting readers with an error. Nothing is published after this."""
         self._closed = True
         self._wake()
+        if self._closing is not None:
+            self._closing.set()
 
     async def wait(self, position: int) -> None:
         """Wait until there is an entry after a log position. Cancellation leaves nothing behind.
@@ -84,11 +90,18 @@ class LogTail:
         """
         while self.position <= position:
             if self._closed:
-                raise JournalClosedError("the journal was closed while a reader waited for new log entries")
+                raise JournalClosedError(_CLOSED)
             if self._wakeup is None:
                 self._wakeup = anyio.Event()
                 self._when_awaited()
             await self._wakeup.wait()
+
+    async def _fail_when_closed(self) -> NoReturn:
+        """Sleep through all new entries, and raise `JournalClosedError` when the journal is closed."""
+        if not self._closed:
+            self._closing = self._closing or anyio.Event()
+            await self._closing.wait()
+        raise JournalClosedError(_CLOSED)
 
     def _wake(self) -> None:
         if self._wakeup is not None:

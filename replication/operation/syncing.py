@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from sys import maxsize
 
 import anyio
 
@@ -126,7 +125,7 @@ class Syncing:
         """Wait for a step in one piece: on a slow link, a question that is repeated would never get its answer."""
         with single_error(), anyio.CancelScope(deadline=call.deadline) as scope:
             async with anyio.create_task_group() as tasks:
-                tasks.start_soon(self._store.log_tail.wait, maxsize)  # raises when the node closes
+                tasks.start_soon(self._store.log_tail._fail_when_closed)  # noqa: SLF001 - stores need not know it
                 if call.deadline == inf:
                     tasks.start_soon(self._cancel_when_stuck, progress, scope, call)
                 await step(inf)

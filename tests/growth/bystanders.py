@@ -2,7 +2,7 @@
 
 import asyncio
 
-from tests.growth.parts import DAY, Added, Item, Rare, adding, counting, drain, edit, fill, items, projection
+from tests.growth.parts import DAY, LONG, Added, Item, Rare, adding, counting, drain, edit, fill, items, projection
 from tests.unit.replication.keys.copies import Copy
 
 
@@ -18,6 +18,11 @@ async def key_waiters(wait, bench, size):
     await node.replicator.checkpoint()
     calls = {"update": counting(node), "update for one of them": counting(node, "user/7/cart")}
     await bench.beside(lambda number: wait(node.replicator, number), size, **calls)
+
+
+async def sync_callers(bench, size):
+    node = await bench.enter(bench.node())
+    await bench.beside(lambda _: node.sync(LONG), size, update=counting(node))
 
 
 async def record_watches(bench, size):

@@ -54,6 +54,7 @@ ROWS = [
         Row(f"beside/{name}", partial(bystanders.key_waiters, wait), SMALL, (100, 3_000))
         for name, wait in KEY_WAITS.items()
     ),
+    Row("beside/sync", bystanders.sync_callers, SMALL, USUAL),
     Row("beside/mirrors", bystanders.mirrors, (5, 50), (30, 300)),
     Row("beside/watch", bystanders.record_watches, (10, 150), (30, 300)),
     Row("beside/projections", bystanders.projections, None, (3, 30), {"persist": LINEAR}),  # each notes its position

@@ -9,7 +9,7 @@ from crdts import RichText
 from crdts.elements import thaw
 from crdts.elements.copies import same
 from crdts.rich_text import UNMARKED, Format
-from crdts.runs.difference import edits_between
+from crdts.runs.difference import Edit, edits_between
 
 
 def attributes_in(value: Any) -> list[dict[str, Any]] | None:
@@ -29,17 +29,31 @@ def insert_formatted(target: RichText, at: int, source: RichText, indexes: range
             at += len(piece)
 
 
-def merge_formats(target: RichText, source: RichText, text: str, earlier: list[dict[str, Any]]) -> tuple[int, bool]:
+def merge_formats(
+    target: RichText, source: RichText, text: str, earlier: list[dict[str, Any]], kept_text: str
+) -> tuple[int, list[str]]:
     """Repeat the source's changes to the attributes that the characters of an earlier text had.
 
+    Args:
+        target: The kept side, which has the source's insertions and deletions already.
+        source: The losing side.
+        text: The earlier text.
+        earlier: The attributes of its characters.
+        kept_text: The text of the kept side before the repair.
+
     Returns:
-        The number of operations, and whether both sides have given an attribute of a character different new values.
+        The number of operations, and why changes were left out.
     """
-    lost, kept, kept_indexes = _formats_of(source), _formats_of(target), dict(_retained(text, str(target)))
+    our_edits = edits_between(text, str(source))
+    # Comparing with the target would find other edits than those that it got, and so other characters.
+    kept_indexes = dict(_retained(len(text), sorted(our_edits + edits_between(text, kept_text))))
+    lost, kept = _formats_of(source), _formats_of(target)
     fixes: list[Format] = [{} for _ in kept]
-    has_conflict = False
-    for old_index, lost_index in _retained(text, str(source)):
+    reasons = set()
+    for old_index, lost_index in _retained(len(text), our_edits):
         if (index := kept_indexes.get(old_index)) is None:
+            if any(not same(thaw(each), earlier[old_index].get(name)) for name, (each, _) in lost[lost_index].items()):
+                reasons.add("the kept side has deleted text that got an attribute")
             continue
         old, ours, theirs = earlier[old_index], lost[lost_index], kept[index]
         for name in old.keys() | ours.keys():
@@ -49,7 +63,7 @@ def merge_formats(target: RichText, source: RichText, text: str, earlier: list[d
             if same(their_value, old.get(name)):
                 fixes[index][name] = ours.get(name) or (None, theirs[name][1])
             else:
-                has_conflict = True
+                reasons.add("both sides gave the same passage different attributes")
     count = start = 0
     for wanted, group in groupby(fixes):
         stop = start + len(list(group))
@@ -57,16 +71,16 @@ def merge_formats(target: RichText, source: RichText, text: str, earlier: list[d
             target._mark(start, stop, wanted)
             count += 1
         start = stop
-    return count, has_conflict
+    return count, sorted(reasons)
 
 
 def _formats_of(text: RichText) -> list[Format]:
     return [each for start, stop, each in text._formats() for _ in range(start, stop)]
 
 
-def _retained(old: str, new: str) -> Iterator[tuple[int, int]]:
-    """Yield the old and the new index of each character that both texts have."""
+def _retained(length: int, edits: list[Edit[str]]) -> Iterator[tuple[int, int]]:
+    """Yield the old and the new index of each character of a text that some edits leave."""
     done = shift = 0
-    for start, stop, inserted in [*edits_between(old, new), (len(old), len(old), "")]:
+    for start, stop, inserted in [*edits, (length, length, "")]:
         yield from zip(range(done, start), range(done + shift, start + shift), strict=True)
         done, shift = stop, shift + len(inserted) - (stop - start)

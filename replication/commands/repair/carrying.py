@@ -294,12 +294,12 @@ class Carrier:
         if attributes is None:
             self._leave(part.path, NO_ORIGIN)
             return
-        old = "".join(piece["insert"] for piece in origin)
-        if self._edits(part, old, str(part.source), str(part.target)):
-            count, has_conflict = merge_formats(part.target, part.source, old, attributes)
+        old, kept = "".join(piece["insert"] for piece in origin), str(part.target)
+        if self._edits(part, old, str(part.source), kept):
+            count, reasons = merge_formats(part.target, part.source, old, attributes, kept)
             self.changes += count
-            if has_conflict:
-                self._leave(part.path, "both sides gave the same passage different attributes")
+            for reason in reasons:
+                self._leave(part.path, reason)
 
     def _edits(self, part: Part, old: Any, lost: Any, kept: Any) -> bool:
         """Repeat the edits from the old value to the lost one, and return whether that was possible."""

@@ -168,6 +168,35 @@ def test_attributes_are_merged_unless_both_sides_changed_them(colour: str | None
     assert bool(reasons) == reported
 
 
+def formatted_sides(text: str) -> tuple[RichText, RichText, Part]:
+    """Return the losing and the kept side of a text, and the part that carries one to the other."""
+    base = RichText("common")
+    base.set(text)
+    lost, kept = base.copy("lost"), base.copy("kept")
+    return lost, kept, Part(kept, lost, [("mark", None)], None, base.value)
+
+
+@pytest.mark.parametrize(
+    ("comment", "expected"), [("Why?", ["the kept side has deleted text that got an attribute"]), (None, [])]
+)
+def test_an_attribute_of_text_that_the_kept_side_has_deleted_is_reported(comment: str | None, expected: list[str]):
+    lost, kept, part = formatted_sides("one big tree")
+    lost.mark(4, 7, "comment:1", comment, grows=False)
+    kept.delete(3, 4)
+
+    assert carried(part) == ([{"insert": "one tree"}], expected)
+
+
+def test_an_attribute_stays_on_its_word_if_the_edits_of_both_sides_together_look_like_another_edit():
+    lost, kept, part = formatted_sides("and then they see a deer")
+    lost.mark(4, 8, "comment:1", grows=False)
+    lost.insert(4, "see ")
+    kept.delete(9, 5)
+
+    commented = {"insert": "then", "attributes": {"comment:1": True}}
+    assert carried(part) == ([{"insert": "and see "}, commented, {"insert": " see a deer"}], [])
+
+
 def test_a_node_that_was_added_below_one_that_the_kept_side_has_deleted_returns_with_its_ancestors():
     base = Tree("common")
     for node, parent in {"later": None, "paint": "later"}.items():

@@ -113,6 +113,8 @@ def test_keys_use_the_primary_and_follow_a_failover(running):
         hosts = ",".join(conninfo_to_dict(server.url)["host"] for server in (running, other))
         with closing(PostgresKeys(f"postgresql:///postgres?user={role}&host={hosts}&schema={schema}")) as keys:
             keys.keys_of(["ada"])
+            with psycopg.connect(other.url, autocommit=True) as sql:  # the former primary refuses new sessions too
+                sql.execute(f"ALTER ROLE {role} SET default_transaction_read_only TO on")
             keys._run(lambda connection: connection.execute("SET default_transaction_read_only TO on"))
             with psycopg.connect(running.url, autocommit=True) as sql:
                 assert sql.execute(f"SELECT subject FROM {schema}.key").fetchall() == []

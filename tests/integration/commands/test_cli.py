@@ -184,10 +184,10 @@ class TestImport:
             check=False,
         )
         os.close(its_side)
-        shown = os.read(terminal, 100_000).decode()
+        shown = os.read(terminal, 100_000)  # a read can end inside a character
         os.close(terminal)
         assert (process.returncode, process.stdout) == (0, "j.db: 5,000 events in 100 streams\n")
-        assert "rows" in shown
+        assert b"rows" in shown
 
     @pytest.mark.soak
     def test_killed_in_the_middle_and_run_again_nothing_is_lost_doubled_or_moved(self, shell: Shell) -> None:

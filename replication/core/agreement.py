@@ -28,7 +28,7 @@ class Agreement(Protocol):
     async def caught_up(self, replicas: Replicas, timeout: float, *, or_hub: bool = False) -> None:
         """Return when this journal holds everything that this many replicas held at the time of the call.
 
-        With `or_hub`, the hub of a space stands for them: every write that two replicas hold has passed through it.
+        With `or_hub`, the answer of a space's hub is enough: every write that two replicas hold has passed through it.
 
         Raises:
             QuorumTimeoutError: too few replicas answered in time, or their entries did not arrive in time.

@@ -56,9 +56,9 @@ class EffectQueue:
         self._core = core
         self._now = now
         self._act = act
-        self._waiting: deque[Persist | Action] = deque()
-        self._sends_waiting = 0
-        self._underway: list[Persist] = []
+        self._waiting: deque[Persist | Action] = deque()  # in the order in which they are carried out
+        self._sends_waiting = 0  # how many steps in `_waiting` are a `Send`
+        self._underway: list[Persist] = []  # the steps that `next` took from `_waiting` for the current commit
         self._reads: deque[Reading] = deque()  # the first one is being carried out
         self._single_receives = 0  # this many of the next receives are stored one by one, to find the wrong one
 
@@ -131,16 +131,20 @@ class EffectQueue:
             self.add(self._core.failed(self._now(), persist))
         if not isinstance(first, (Receive, Stage, MergeStates)):
             return False
-        if is_fault_of_peer and not isinstance(first, MergeStates):
+        if is_fault_of_peer and not isinstance(first, MergeStates):  # staged states name no peer to refuse
             self._act(Refuse(first.peer, f"sent what cannot be stored: {error}"))
             return False
         return True
 
     def _read(self, read: Reading) -> None:
-        """Carry out a read after those in progress. A page from memory asks for the next at once, without a bound."""
+        """Carry out a read after those in progress.
+
+        A page in memory is read within `act`, and its result can ask for the next page at once. So the reads run in a
+        loop: with many small pages, nested calls would raise `RecursionError`.
+        """
         self._reads.append(read)
         if len(self._reads) > 1:
-            return
+            return  # a nested call: the loop of the outer call carries the read out
         try:
             while self._reads:
                 self._act(self._reads[0])

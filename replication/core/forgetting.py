@@ -11,7 +11,7 @@ class ForgettingCluster(Protocol):
 
     @property
     def forgettable(self) -> VersionVector:
-        """The version that all replicas hold."""
+        """The stable version. A deleted key may be forgotten once this version includes the deletion."""
         ...
 
     @property
@@ -21,7 +21,7 @@ class ForgettingCluster(Protocol):
 
 
 class NeverForgetting:
-    """The cluster of a replicator that has none."""
+    """The default for a replicator without a cluster: nothing becomes stable, and no snapshot is applied."""
 
     forgettable = NOTHING_SEEN
     snapshot_cut = None

@@ -30,8 +30,11 @@ class Scrutiny:
     def believes(self, link: Link, vector: VersionVector, effects: Effects, *, is_firm: bool = False) -> bool:
         """Return whether a peer's claim may be true; refuse the peer if it claims an entry that we never wrote.
 
-        The peer may know more of our log than we do, if our mark was rolled back. For a log that this run has begun,
-        only a claim that `is_firm` counts: one with checksums. A refused peer that is right sends one when it returns.
+        The peer may know more of our log than we do, if our mark was rolled back. If `OwnLog.leave` believes that, this
+        replica begins a new log and the claim is accepted.
+
+        For a log that this run has begun, only a claim that `is_firm` is believed: one that comes with checksums, or
+        with our own removal. A refused peer that is right sends such a claim when it connects again.
         """
         if self._own_log.was_written(vector):
             return True

@@ -1,9 +1,10 @@
 """`Seams`: the checksums on both sides of each place where a node began to write, however long ago that was.
 
-A disk image with a valid mark is that of a stopped node. So both branches begin with a *seam*: the first entry after a
-start. Any two replicas that hold different branches know its two checksums, even when `Checksums` has dropped the rest.
+A mark file holds a valid mark only while its node is stopped. So if a restored disk image forks a log, both branches
+begin with a *seam*: the first entry after a start. Replicas keep the checksums of each seam and of the entry before it.
+So two replicas that hold different branches can compare them, even when `Checksums` has dropped the rest.
 
-They are stored as a ring of facts, the *pages*.
+The seams are stored in a ring buffer of facts, the *pages*. Once the ring is full, a new page replaces the oldest one.
 """
 
 from collections import deque
@@ -38,8 +39,9 @@ class Seams:
     def __init__(self, facts: Mapping[str, bytes]) -> None:
         stored = [_decode(fact) for name, fact in facts.items() if name.startswith(FACT_PREFIX)]
         self._pages = deque(sorted(stored, key=lambda page: page.number) or [_Page(0, [])])
+        # An index of the pages. `run.first` is the number of the entry before the seam.
         self._runs = {(run.log_id, run.first): run for page in self._pages for run in page.runs}
-        self._unsaved: set[int] = set()
+        self._unsaved: set[int] = set()  # the numbers of the pages that must be stored
 
     def __iter__(self) -> Iterator[ChecksumRun]:
         """Iterate over the seams, oldest first. Each is a run of two checksums."""
@@ -47,9 +49,9 @@ class Seams:
 
     def of(self, log_id: str, number: int) -> int:
         """Return the checksum of an entry, or `UNKNOWN`."""
-        if (run := self._runs.get((log_id, number - 1))) is not None:
+        if (run := self._runs.get((log_id, number - 1))) is not None:  # the entry is a seam
             return int.from_bytes(run.checksums[CHECKSUM_BYTES:], "big")
-        run = self._runs.get((log_id, number))
+        run = self._runs.get((log_id, number))  # or it is the entry before a seam
         return UNKNOWN if run is None else int.from_bytes(run.checksums[:CHECKSUM_BYTES], "big")
 
     def learn(self, run: ChecksumRun) -> None:

@@ -30,11 +30,12 @@ class Farewells:
         self._own_log = own_log
         self._holdings = holdings
         self._members = members
-        self._rounds_left: dict[str, tuple[int, str]] = {}
+        self._rounds_left: dict[str, tuple[int, str]] = {}  # by peer: rounds until it is refused, and the reason
 
     def tell(self, peer: str, effects: Effects) -> None:
-        """Tell a connected peer that it was removed; or, if this replica was removed too, only that."""
+        """Tell a connected peer that it was removed. If this replica was removed too, tell only our own removal."""
         if peer in self._members.inherited.record.doubted and not self._members.are_we_removed:
+            # The peer gets no digest: a removal in doubt is told only to peers that have it too (`inherited.py`).
             former = self._members.inherited.record.awaited[-1]
             remedy = f"if this replica is to join it, remove {former!r} there"
             effects.refuse.append(Refuse(peer, f"was removed when this journal had the id {former!r}; {remedy}"))

@@ -35,9 +35,10 @@ class Incarnation:
         return Row(self.replica_id, self.number, log_id, vector, self.address)
 
     def outdo(self, incarnation: int, effects: Effects) -> None:
-        """Begin an incarnation later than one that other replicas report and we do not know.
+        """Begin an incarnation later than the given one, so that our row replaces what other replicas know of us.
 
-        Such a report means that our disk was restored from an older copy.
+        This is needed after our disk was restored from an older copy. Other replicas then report an incarnation that
+        we do not know, or report that we hold entries in this incarnation which we lack.
         """
         if incarnation <= INCARNATION_MAX:
             self._count(incarnation + 1, effects)

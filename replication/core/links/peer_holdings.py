@@ -15,9 +15,10 @@ class PeerHoldings:
         is_known: the peer has said on this connection what it holds.
         vector: what its journal holds durably.
         floor: what it holds only in states, because its log was compacted.
-        staged: how far the parts of a snapshot reach that it has stored.
+        staged: the reach of the snapshot that it is receiving (`snapshots/bootstrap.py`).
         incarnation: the incarnation in which it says this.
-        rumour: what other replicas say that it holds in this incarnation. The peer is told until it says so itself.
+        rumour: what other replicas say that it holds in this incarnation. The peer is told of it until `vector`
+            includes it. A peer that lacks these entries learns in this way that its disk was restored.
         is_behind_floor: it lacks operations that are no longer in our log, so it needs a snapshot first.
         log_id: the log that it writes.
     """
@@ -58,5 +59,5 @@ class PeerHoldings:
         return True
 
     def compare(self, floor: VersionVector) -> None:
-        """Compare what the peer holds with what is no longer in our log."""
+        """Update `is_behind_floor`, given the floor of our own log."""
         self.is_behind_floor = not self.vector.descends(floor)

@@ -75,5 +75,6 @@ class PeerReports:
         return reduce(VersionVector.meet, vectors, self._holdings.vector)
 
     def _held(self, link: Link) -> VersionVector:
-        # The link also takes the vector of a question, which has no checksums. The members also take rumours.
+        # Each vector alone may say too much, so take their minimum. The link's vector also grows with the peer's
+        # questions, which have no checksums. The member's vector also grows with what other replicas claim.
         return link.holdings.vector.meet(self._members.get(link.peer).vector)

@@ -18,9 +18,9 @@ class RoundTrips:
     """Estimates a timeout from measured times."""
 
     def __init__(self) -> None:
-        self._mean: float | None = None
-        self._deviation = 0.0
-        self._losses = 0
+        self._mean: float | None = None  # SRTT in the RFC; None before the first measurement
+        self._deviation = 0.0  # RTTVAR in the RFC
+        self._losses = 0  # since the last measurement; each one doubles the timeout
         self._timeout: float | None = None  # computed on request, and kept until the next answer or loss
 
     def measure(self, seconds: float) -> None:

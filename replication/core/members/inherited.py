@@ -52,7 +52,9 @@ def renamed(facts: Mapping[str, bytes], old_id: str, new_id: str) -> bytes:
     record = record_in(facts)
     fenced = msgspec.msgpack.decode(facts.get("fences", b"\x80"), type=dict[str, msgspec.Raw])
     record.former = (record.former | {old_id}) - {new_id}
-    is_back = record.awaited[:1] == [new_id]  # as after a look at the journal under another id
+    # The journal may get back the id that it had before the doubt, for example after it was inspected under another id.
+    # Its removals are then its own again.
+    is_back = record.awaited[:1] == [new_id]
     record.doubted = set() if is_back else fenced.keys() - {new_id}
     awaited = dict.fromkeys([*record.awaited, old_id]) if record.doubted else {}
     record.awaited = [each for each in awaited if each != new_id]
@@ -61,6 +63,13 @@ def renamed(facts: Mapping[str, bytes], old_id: str, new_id: str) -> bytes:
 
 @dataclass(slots=True)
 class _Said:
+    """What the digests of one peer have said on its current connection.
+
+    Attributes:
+        fenced: the replicas that it reports as removed. If the peer itself is among them, it was removed.
+        introduced: its introductions of replicas whose removal is in doubt.
+    """
+
     fenced: set[str] = field(default_factory=set)
     introduced: dict[str, Introduction] = field(default_factory=dict)
 
@@ -100,7 +109,9 @@ class Inherited:
         """Return whether a peer has shown, with this digest and earlier ones, that it is the cluster to return to."""
         said, record = self._said[peer], self.record
         if has_more_fences(digest) or peer in said.fenced:
-            return False
+            return False  # we may not know all its removals: more may follow, and a removed peer tells only its own
+        # The two cases at the head of this module: the peer has removed a former id; or it counts a replica in doubt as
+        # a member, and knows a removal that the journal did not bring.
         disagrees = peer in record.doubted or not said.fenced.issuperset(said.introduced)
         return not said.fenced.isdisjoint(record.awaited) or (disagrees and not said.fenced <= record.doubted)
 
@@ -109,6 +120,7 @@ class Inherited:
         said, record = self._said[peer], self.record
         if has_more_fences(digest) or peer in said.fenced or peer in record.doubted:
             return []
+        # A removal that any connected peer has too stays in doubt.
         disputed = record.doubted.intersection(said.introduced).difference(*[one.fenced for one in self._said.values()])
         record.doubted -= disputed
         record.withdrawn |= disputed

@@ -21,7 +21,7 @@ class Matrix:
     """
 
     def __init__(self) -> None:
-        self._groups: dict[VersionVector, int] = {}
+        self._groups: dict[VersionVector, int] = {}  # for each vector, the bits of its members
         self.changes = 0
 
     def __iter__(self) -> Iterator[tuple[VersionVector, int]]:
@@ -55,20 +55,20 @@ class Matrix:
     def raise_to(self, bits: int, vector: VersionVector) -> bool:
         """Add a vector to what members are known to hold; return whether that changed anything."""
         groups = self._groups
-        bits &= ~groups.get(vector, 0)
+        bits &= ~groups.get(vector, 0)  # members that hold exactly this vector need no change
         if not bits:
             return False
         before = self.changes
         for known, members in list(groups.items()):
             both = members & bits
             if both:
-                bits ^= both
+                bits ^= both  # `bits` keeps the members whose group is not found yet
                 merged = known.merge(vector)
                 if merged is not known:
                     self._move(both, known, compact(merged))
                 if not bits:
                     break
-        if bits:
+        if bits:  # these members were in no group
             groups[vector] = groups.get(vector, 0) | bits
             self.changes += 1
         return self.changes != before
@@ -101,6 +101,7 @@ class Matrix:
         self._groups = settled
 
     def _move(self, bits: int, known: VersionVector, vector: VersionVector) -> None:
+        """Move members from the group of `known` to the group of `vector`."""
         self._keep(self._groups[known] & ~bits, known)
         self._groups[vector] = self._groups.get(vector, 0) | bits
         self.changes += 1

@@ -3,8 +3,10 @@
 Without it, nothing would become stable until every member was heard in the same run of this replica. Where devices
 connect on different days and this replica restarts in between, that never happens.
 
-It counts only for the stable version, and only that is passed on. A quorum needs a new report, because the member's
-disk may have been restored since. The stored form names each log once, and each vector once:
+The recalled vectors count only for the stable version. Peers are told that version, never the vectors. A quorum needs a
+new report, because the member's disk may have been restored since.
+
+The stored form names each log once, and each vector once:
 
     [[log id, …], [[[number of each log, …], {replica id: incarnation, …}], …]]
 """
@@ -34,7 +36,7 @@ def encode_held(held: Mapping[str, Held]) -> bytes | None:
     for replica_id, (incarnation, vector) in sorted(held.items()):
         groups.setdefault(vector, {})[replica_id] = incarnation
     if any(len(vector) * len(groups) > NUMBERS_MAX for vector in groups):
-        return None
+        return None  # the check below would fail too; this one saves collecting and sorting the logs
     logs = sorted({log_id for vector in groups for log_id in vector})
     if len(logs) * len(groups) > NUMBERS_MAX:
         return None

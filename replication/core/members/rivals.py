@@ -17,9 +17,9 @@ GONE_SECONDS = 30.0
 
 @dataclass(slots=True)
 class _Rival:
-    vector: VersionVector
-    members: frozenset[str]  # ours, when it was met
-    gone_at: float = inf
+    vector: VersionVector  # what the rival held when we met it
+    members: frozenset[str]  # our members at that time; only a later member can be the rival under a new id
+    gone_at: float = inf  # when its connection ended; infinite while it is connected
 
 
 class Rivals:

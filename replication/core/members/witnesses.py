@@ -47,8 +47,10 @@ class Witnesses:
         self._settings = settings
         self.is_kept = settings.remove_silent_after_seconds is not None
         self.has_changed = False
-        self._of: dict[str, frozenset[str]] = {}
-        self._left: set[str] = set()
+        self._of: dict[str, frozenset[str]] = {}  # the witnesses of each member
+        self._left: set[str] = set()  # replicas that left, or were removed while heard; they still count as heard
+        # The cached result of `_everybody`, and the fingerprint of the roster for which it is valid. A member that was
+        # heard with this roster has this very object in `_of`, so `is` finds the members that need no update.
         self._current: frozenset[str] = frozenset()
         self._fingerprint = -1
         self._seen_since = -1, 0.0  # the fingerprint of the roster in the last round, and since when it has been so
@@ -61,7 +63,10 @@ class Witnesses:
             self.has_changed = fact is None
 
     def adopt(self, encoded: bytes) -> None:
-        """Take the witnesses of members that were never heard here, and those that left. Ignore invalid bytes."""
+        """Merge a stored form, from our journal or from a peer's greeting. Ignore invalid bytes.
+
+        It adds the witnesses of members for which we know none, and the witnesses that have left.
+        """
         if not self.is_kept:
             return
         with suppress(msgspec.DecodeError, UnicodeError):
@@ -120,6 +125,7 @@ class Witnesses:
         """Return whether most witnesses of a member are among the replicas that are heard, or have left."""
         fences = self._members.fences
         left = self._left & fences.keys()  # a peer may know of a removal that was withdrawn, or never counted here
+        # A witness that was removed while it was silent counts neither as heard nor towards the total.
         counted = [each for each in self._of.get(member, ()) if each in left or each not in fences]
         return 2 * sum(each in heard or each in left for each in counted) > len(counted)
 

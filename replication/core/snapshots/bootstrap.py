@@ -45,6 +45,9 @@ class _Progress(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
 class Staged:
     """What is staged of a snapshot.
 
+    `reach` begins at `cut` and grows with the chunks. It always includes `entries`. The snapshot is complete when the
+    peer has no further chunk, and `cut`, `entries` and the journal's own vector together include `reach`.
+
     Attributes:
         cut: the states contain every operation up to it.
         reach: nothing staged goes beyond it.
@@ -71,7 +74,7 @@ class Staged:
             reach=reach,
             entries=entries,
             after_key=self.after_key if chunk.following is None else chunk.following.after_key,
-            part_count=self.part_count + bool(chunk.states or chunk.entries),
+            part_count=self.part_count + bool(chunk.states or chunk.entries),  # an empty chunk is not stored
             is_complete=chunk.following is None and contained.descends(reach),
         )
 
@@ -93,12 +96,12 @@ class Bootstrap:
     """A request for the next chunk of a snapshot.
 
     Attributes:
-        peer: the peer that was asked.
+        peer: the peer that was asked; empty if its connection has closed while its chunk is being stored.
         cursor: where the chunk begins.
         asked_at: when it was asked.
         asked: all peers that were asked for this chunk. A late answer from any of them is accepted.
         storing: what will be staged once the chunk that is being stored is durable; None if none is being stored.
-        following: where the next chunk begins.
+        following: where the chunk after the stored one begins. It becomes `cursor` once that chunk is durable.
         is_repeated: whether the chunk was requested before and no answer came in time.
         large: the chunk whose pieces are arriving from `peer`, or None.
     """
@@ -116,6 +119,7 @@ class Bootstrap:
         """Return the message that asks for the next chunk."""
         if staged is None:
             return SnapshotRequest(self.cursor)
+        # The peer uses `have` only to skip entries, so a request for states leaves it empty.
         have = held.merge(staged.entries) if self.cursor.after_key is None else NOTHING_SEEN
         return SnapshotRequest(self.cursor, staged.cut, have)
 

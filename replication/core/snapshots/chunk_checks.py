@@ -16,7 +16,8 @@ def chunk_problem(chunk: SnapshotChunk, scrutiny: Scrutiny, has: Callable[[str],
         has: returns the highest entry number of a log that is held or staged.
     """
     keys = [chunk.cursor.after_key or "", *[state.key for state in chunk.states]]
-    if any(key >= following for key, following in pairwise(keys)):  # a key that seems to be missing is deleted
+    # The takeover relies on this order to find the keys that the snapshot lacks, and treats those as deleted.
+    if any(key >= following for key, following in pairwise(keys)):
         return "sent states that are not in the order of their keys"
     last: dict[str, int] = {}
     for entry in chunk.entries:

@@ -17,6 +17,9 @@ PAUSE_SECONDS = 0.5
 class StagedPieces:
     """Knows how much of one body is stored.
 
+    The stored pieces 1 to `_count` hold the first `_byte_count` bytes of the body. `_waiting` counts the pieces that
+    have arrived from the peer since then. They will be stored together, as the piece `_count + 1`.
+
     Args:
         may_exist: whether an earlier run may have stored pieces.
 
@@ -31,7 +34,7 @@ class StagedPieces:
         self._stored_at = 0.0
 
     def begin(self, now: float) -> None:
-        """Note that another body arrives. Only the first one of a run can be the one that is stored."""
+        """Note that another body arrives. Only the first body of a run can continue what an earlier run has stored."""
         self.is_reading, self._may_exist = self._may_exist, False
         self._count = self._byte_count = self._waiting = 0
         self._stored_at = now

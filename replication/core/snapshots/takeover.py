@@ -23,8 +23,8 @@ class Takeover:
     def __init__(self, holdings: Holdings) -> None:
         self._holdings = holdings
         self._staged: Staged | None = None
-        self._number = 0
-        self._is_busy = False
+        self._number = 0  # the current part, from 1 on; `part_count + 1` is the last step, `Install`
+        self._is_busy = False  # whether a read or a commit of that step is under way
 
     @property
     def is_under_way(self) -> bool:
@@ -67,9 +67,10 @@ class Takeover:
             return
         # Some entries may be in the log already: another peer sent them, or they were applied before a crash.
         lacking = tuple([e for e in chunk.entries if e.number > self._holdings.vector[e.log_id]])
-        if chunk.states:
+        if chunk.states:  # a part has either states or entries, never both
             effects.persist.append(MergeStates(chunk.states))
         elif lacking:
+            # `Outcomes` subtracts these bytes after every `Receive`, whether it was stored or has failed.
             self._holdings.waiting_bytes += sum([len(entry.body) for entry in lacking])
             effects.persist.append(Receive("", lacking, staged.cut))
         else:

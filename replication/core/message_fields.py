@@ -70,7 +70,7 @@ def _checked_age(seconds: float) -> float:
 
 def _checked_entries(entries: tuple[LogEntry, ...]) -> tuple[LogEntry, ...]:
     """Check the log id, number and checksum of each entry. The store checks the bodies when it receives them."""
-    known = ""  # the log id that was checked last; consecutive entries of one log need only one check
+    known: str | None = None  # the log id that was checked last; consecutive entries of one log need only one check
     for entry in entries:
         if entry.log_id != known:
             known = checked_log_id(entry.log_id)

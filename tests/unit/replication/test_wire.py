@@ -170,6 +170,7 @@ LIES: dict[str, bytes] = {
     "an entry of another kind": raw("entries", [[BERLIN, 1, "rumours", 1, b""]]),
     "an entry with a negative checksum": raw("entries", [[BERLIN, 1, "events", -1, b""]]),
     "an entry with a body of text": raw("entries", [[BERLIN, 1, "events", 1, 5]]),
+    "an entry without a log id": raw("entries", [["", 1, "events", 1, b""]]),
     "an entry of an illegal log": raw("entries", [[BERLIN, 1, "events", 1, b""], ["berlin", 1, "events", 1, b""]]),
     "an empty piece": raw("piece", 1, 0, b""),
     "a size beyond 63 bits": raw("large", ["snapshot", ["", 0], {}, [["k", "t", b""]], [], None], 2**63, 1),

@@ -9,7 +9,11 @@ import pytest
 
 from tests.rotation import DAY_SECONDS, PARTS
 
-pytestmark = pytest.mark.slow
+pytestmark = [
+    pytest.mark.slow,
+    # Only CI rotates tests, and CI has the locked pytest.
+    pytest.mark.skipif(pytest.version_tuple < (8, 1), reason="listing the ids needs `verbosity_test_cases`"),
+]
 
 ROOT = Path(__file__).parents[2]
 START_SECONDS = 20_000 * DAY_SECONDS

@@ -137,10 +137,10 @@ class Operator:
     def note_secret(self, printed: str) -> None:
         [self.secrets["till-3"]] = re.findall(r"\b[0-9a-f]{64}\b", printed)
 
-    async def give_zeta_its_journal(self) -> None:
+    async def give_zeta_its_folders(self, steps: Collection[int]) -> None:
         listed = (await self.follow(UNKNOWN_SPACE, [1]))[1]
         self.values["ID"] = re.search(r"zeta.*/spaces/(\w+)/journal\.db", listed)[1]
-        await self.follow(UNKNOWN_SPACE, [2, 3])
+        await self.follow(UNKNOWN_SPACE, steps)
 
 
 @pytest.fixture
@@ -210,7 +210,7 @@ async def test_a_hub_whose_registry_is_lost_keeps_its_later_writes_and_erasures(
         await operator.hub().__aenter__()
     printed = await operator.follow(WHOLE_HUB, [2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13])
     operator.note_secret(printed[13])
-    await operator.give_zeta_its_journal()
+    await operator.give_zeta_its_folders([2, 3])
     async with operator.hub() as hub:
         assert await items_at(hub, "acme") == {"saved", "later"}  # before any device has connected
         assert await addresses(hub) == [None, "Side Street"]
@@ -227,6 +227,18 @@ async def test_a_hub_whose_journals_are_lost_finds_the_revocations_in_its_old_re
     async with operator.hub() as hub:
         assert await operator.visit(hub.address, "acme", "till-1", "new") == {"saved", "later", "new"}
         assert await addresses(hub) == [None, "Side Street"]
+
+
+async def test_a_later_space_keeps_its_key_store_although_its_journal_is_lost(operator):
+    await operator.prepare()
+    shutil.rmtree(operator.folder / "hub/spaces")
+    printed = await operator.follow(WHOLE_HUB, [2, 3, 4, 5, 6, 11, 12, 13])
+    operator.note_secret(printed[13])
+    await operator.give_zeta_its_folders([3])
+    async with operator.hub() as hub:
+        assert await operator.visit(hub.address, "zeta", "till-3", "new") == {"later", "new"}
+        served = {space.journal.parent.name for space in await hub.registry.spaces()}
+    assert {folder.name for folder in (operator.folder / "hub/keys").iterdir()} == served  # erasures reach only these
 
 
 async def test_a_hub_whose_disk_image_was_put_back_replicates_again(operator):

@@ -35,9 +35,14 @@ async def attach(folder: Path) -> None:
 
 
 def unsynced_files(calls: list[str], folder: Path) -> dict[str, list[str]]:
-    """Leave out journals, which write in the background, and the notes of collection, which can begin again."""
+    """Leave out what is written in the background: a step can end in the middle of such a write.
+
+    These are the journals, the notes of collection, which can begin again, and the backlog, which serves only reports.
+    A note begins as a draft. The draft of an added file is still checked, under the name that it gets in the end.
+    """
+    notes = ("unused.", "backlog.", "adding.")
     return {
-        step: [each for each in found if "-files" in each and not Path(each).name.startswith("unused.")]
+        step: [each for each in found if "-files" in each and not Path(each).name.startswith(notes)]
         for step, found in unsynced_after_steps(calls, folder).items()
     }
 

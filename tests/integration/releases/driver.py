@@ -31,6 +31,7 @@ COMMITS = {
     "0.4.0": "8267b721efcf083d6c7412ee9d621477b239b660",
     "0.5.0": "e4af0949cdcb3d011cc7c05e77d4d5077d336ba7",
     "0.6.0": "95ccb9d4707e9cda5b5d6c967f7cee7ca54565b2",
+    "0.7.0": "9644734847b796033cb7a1c43b4bc1e532623a6a",
 }
 LAST_RELEASE = list(COMMITS)[-1]
 PACKAGES = ("calliope", "crdts", "replication")

@@ -8,7 +8,18 @@ from random import Random
 
 import pytest
 
-from crdts import CrdtError, LWWMap, LWWRegister, MalformedOperationError, Operation, ORMap, Text, Tree, UndoHistory
+from crdts import (
+    CrdtError,
+    LWWMap,
+    LWWRegister,
+    MalformedOperationError,
+    Operation,
+    ORMap,
+    PNCounter,
+    Text,
+    Tree,
+    UndoHistory,
+)
 from crdts.copy_changes import changes_between_copies
 from crdts.map_entries import held_at
 from crdts.trees.placements import Replay
@@ -372,6 +383,29 @@ def test_two_undos_of_one_deletion_give_one_subtree():
         history.undo()
     trees[0].merge(trees[1])
     assert trees[0].value == tree_of(BOARD).value
+
+
+def test_undoing_a_new_node_takes_back_only_its_own_content():
+    tree = Tree("ana")
+    history = UndoHistory(tree)
+    with history.step():
+        tree.add("shared")
+        tree.update("shared", Text, lambda text: text.insert(0, "own "))
+        tree.add("empty")
+        tree.add("own")
+        tree.update("own", PNCounter, PNCounter.increment)
+        tree.add("emptied")
+    other = tree.copy("ben")
+    other.update("shared", Text, lambda text: text.insert(4, "words of Ben"))
+    other.update("empty", LWWMap, lambda fields: fields.assign("done", False))
+    other.update("emptied", Text, lambda text: text.insert(0, "x"))
+    other.update("emptied", Text, lambda text: text.delete(0))
+    tree.merge(other)
+
+    history.undo()
+    assert {node: tree[node] for node in tree} == {"shared": "words of Ben", "empty": {"done": False}}
+    history.redo()
+    assert (tree["shared"], tree["own"]) == ("own words of Ben", 1)
 
 
 def test_an_undo_leaves_what_others_have_moved_since():

@@ -36,6 +36,11 @@ def edits_by_lines(old: str, new: str) -> list[Edit[str]]:
     ]
 
 
+def words_and_signs(text: str) -> list[str]:
+    """Return the pieces that an edit never divides: each word, and each other character."""
+    return _WORD.findall(text)
+
+
 def _words_in(line: str) -> set[str]:
     return {word for word in _WORD.findall(line) if not word.isspace()}
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 from typing import Any, NamedTuple, TypeVar
 
 import click
@@ -125,6 +126,13 @@ def access_of(token_file: str | None, rights_file: str | None, origins: Iterable
     return access
 
 
+def users_module(name: str) -> ModuleType:
+    """Import a module that an option names."""
+    if "" not in sys.path:
+        sys.path.insert(0, "")  # the user's modules are where the command runs, as with `python -m`
+    return import_module(name)
+
+
 def function_named(option: str, name: str) -> Any:
     """Return the function that an option names as MODULE:FUNCTION.
 
@@ -132,10 +140,8 @@ def function_named(option: str, name: str) -> Any:
         ValueError, TypeError: there is no such function.
     """
     module, _, function = name.partition(":")
-    if "" not in sys.path:
-        sys.path.insert(0, "")  # the user's modules are where the command runs, as with `python -m`
     try:
-        found = getattr(import_module(module), function)
+        found = getattr(users_module(module), function)
     except (ImportError, AttributeError, ValueError) as error:
         raise ValueError(f"{option} must be MODULE:FUNCTION, but {name!r} cannot be imported: {error}") from error
     if not callable(found):

@@ -32,6 +32,7 @@ from tests.integration.commands.test_parked_command import Invited, run_program
 USES = {
     "archive": "{} --to old.db --older-than 0s",
     "backup": "{} tuesday",
+    "compare": "a.db b.db",
     "copy": "{} copy.db",
     "delete-stream": "{} party --yes",
     "events": "{} party",

@@ -34,6 +34,10 @@ class Sink(Generic[T_contra, R_co]):
         check_callable("consume", consume)
         self.consume = consume
 
+    def __repr__(self) -> str:
+        name = getattr(self.consume, "__qualname__", type(self.consume).__name__).partition(".<locals>")[0]
+        return f"<{name}>" if name.startswith("Sink.") else f"<Sink of {name}>"
+
     @staticmethod
     def fold(initial: S, function: "Callable[[S, T], Awaitable[S]] | Callable[[S, T], S]") -> "Sink[T, S]":
         """Combine all elements into one state, and return it.

@@ -601,6 +601,9 @@ class Source(Recipe[T_co]):
     def __aiter__(self) -> SourceIterator[T_co]:
         return SourceIterator(self.open)
 
+    def __repr__(self) -> str:
+        return "<Source: use `async for`, or `await source.run_collect()`, to get its elements>"
+
 
 class _HintingSource(Source[T_co]):
     """A source whose class name says how to run it. Python shows that name if a program awaits the source.

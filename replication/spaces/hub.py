@@ -23,6 +23,7 @@ from aiohttp import web
 
 from calliope.errors import JournalBusyError, JournalClosedError
 from calliope.journal import Journal
+from calliope.opening_mistakes import OpenedByAsyncWith
 from calliope.runtime.background_tasks import OwnedTasks
 from replication.addresses import parsed
 from replication.core.settings import Settings
@@ -44,7 +45,7 @@ LOCKING_SECONDS = 2.0
 """How long a hub waits for its lock. A command takes it for a moment, to find out whether a hub runs."""
 
 
-class Hub:
+class Hub(OpenedByAsyncWith):
     """A sync server with a space for each tenant. Open it with `Hub.open`, as an async context manager.
 
     Attributes:
@@ -131,6 +132,9 @@ class Hub:
         rules = Rules(running, open_max, idle_seconds, space_bytes_max, keys, marks_at, settings)
         place = None if listen is None else parsed(listen, port_minimum=0)
         return cls(Registry.open(folder), rules, place, tls_server, PageSettings(allow_changes))
+
+    def __repr__(self) -> str:
+        return f"<Hub at {self.address or 'no address'}>"
 
     async def __aenter__(self) -> Self:
         if self._entered:

@@ -109,7 +109,8 @@ def test_nothing_is_imported_inside_a_function():
 def test_imports_are_absolute_and_of_declared_packages():
     known = set(sys.stdlib_module_names) | set(PACKAGES) | THIRD_PARTY
     assert [(module, each) for module, each in _imports() if each.module.split(".")[0] not in known] == []
-    assert sorted(module for module, file in MODULES.items() if "TYPE_CHECKING:" in file.read_text()) == ON_DEMAND
+    hiding = [module for module, file in MODULES.items() if "TYPE_CHECKING:" in file.read_text()]
+    assert sorted(hiding) == sorted([*ON_DEMAND, "calliope.opening_mistakes"])  # it hides methods, not imports
 
 
 def test_pytest_and_hypothesis_are_needed_by_the_test_kits_only():

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from dataclasses import is_dataclass
 from typing import Any
 
 from calliope.errors import shortened
@@ -23,8 +24,17 @@ def reason_of(error: Exception, value: Any, encode: Callable[[Any], bytes]) -> s
     if refusal := refused_part(value):
         return refusal
     path, part = _unencodable(value, encode)
-    remedy = "; declare a str, or use pydantic's BaseModel for the event" if is_stored_as_text(type(part)) else ""
-    return f"{error} ({path.removeprefix('.')} is {shortened(part)}){remedy}" if path else str(error)
+    place = f" ({path.removeprefix('.')} is {shortened(part)})" if path else ""
+    return f"{error}{place}{_remedy(part, is_whole=not path)}"
+
+
+def _remedy(part: Any, *, is_whole: bool) -> str:
+    if is_stored_as_text(type(part)):
+        return "" if is_whole else "; declare a str, or use pydantic's BaseModel for the event"
+    is_plain_class = type(part).__bases__ == (object,) and hasattr(part, "__dict__") and not callable(part)
+    if is_plain_class and not is_dataclass(part) and not hasattr(part, "__attrs_attrs__"):
+        return f"; make {type(part).__name__} a dataclass, or a class of msgspec, attrs or pydantic"
+    return ""
 
 
 def _unencodable(value: Any, encode: Callable[[Any], bytes]) -> tuple[str, Any]:

@@ -1,0 +1,65 @@
+"""The first mistakes with journals, nodes and hubs get an error that says what to write."""
+
+import copy
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from calliope import EventEncodingError, Journal, Sink, Source
+from replication import Node
+from replication.spaces import Hub
+
+OPENED = {Journal: {}, Node: {"replica_id": "a"}, Hub: {}}
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("kind", OPENED)
+async def test_each_wrong_way_to_open_names_the_right_one(tmp_path, kind):
+    right = rf"write `async with {kind.__name__}\.open\(…\) as {kind.__name__.lower()}:`"
+    path, options = tmp_path / "shop", OPENED[kind]
+    with pytest.raises(TypeError, match=right):
+        await kind.open(path, **options)
+    with pytest.raises(TypeError, match=right), kind.open(path, **options):
+        pass
+    for given in (path, str(path)):
+        with pytest.raises(TypeError, match=right):
+            kind(given, **options)
+    assert not [*tmp_path.iterdir()]
+
+
+def test_a_plain_with_names_the_synchronous_journal():
+    with pytest.raises(TypeError, match=r"calliope\.synchronous\.SyncJournal"), Journal.open("memory://"):
+        pass
+
+
+def test_a_subclass_may_take_a_path():
+    class Shop(Journal):
+        def __init__(self, path):
+            self.path = path
+
+    assert copy.copy(Shop(Path("shop.db"))).path == Path("shop.db")
+
+
+class Plain:
+    pass
+
+
+@dataclass
+class Wrapped:
+    content: object
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("event", [Plain(), Wrapped(Plain())], ids=["event", "field"])
+async def test_an_object_of_a_plain_class_gets_a_hint_at_dataclasses(event):
+    async with Journal.open("memory://") as journal:
+        with pytest.raises(EventEncodingError, match="make Plain a dataclass"):
+            await journal.event_stream("orders", type(event)).persist(event)
+
+
+def test_the_main_objects_say_what_they_are():
+    assert repr(Journal.open("postgresql://ana:secret@db/shop")).startswith("<Journal 'postgresql://ana")
+    assert "secret" not in repr(Journal.open("postgresql://ana:secret@db/shop"))
+    assert repr(Sink.fold(0, max)) == "<Sink.fold>"
+    assert "async for" in repr(Source.of(1))

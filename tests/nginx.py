@@ -29,14 +29,17 @@ http {{
     fastcgi_temp_path {folder}/fastcgi;
     uwsgi_temp_path {folder}/uwsgi;
     scgi_temp_path {folder}/scgi;
-    upstream shared {{ server {upstream}; keepalive 1; }}
-    server {{
-        listen 127.0.0.1:{port} {ssl};
-        {certificate}
-        location {path}/ {{
-            proxy_pass http://{target}{slash};
-            {lines}
-        }}
+    {servers}
+}}
+"""
+_PROXY = """
+upstream shared {{ server {upstream}; keepalive 1; }}
+server {{
+    listen 127.0.0.1:{port} {ssl};
+    {certificate}
+    location {path}/ {{
+        proxy_pass http://{target}{slash};
+        {lines}
     }}
 }}
 """
@@ -64,26 +67,33 @@ def nginx(
         authority: issues the certificate for 127.0.0.1; None: no TLS.
         lines: more directives for the location.
     """
-    program = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
-    assert program, "install nginx, such as with `apt-get install nginx-light`"
     upstream = server_url.removeprefix("http://").rstrip("/")
     with tempfile.TemporaryDirectory(prefix="calliope-nginx-") as folder, reserved_port() as port:
-        pem, log = Path(folder, "server.pem"), Path(folder, "log")
+        pem = Path(folder, "server.pem")
         if authority is not None:
             authority.issue_cert("127.0.0.1", "localhost").private_key_and_cert_chain_pem.write_to_path(pem)
-        settings = _SETTINGS.format(
-            user=f"user {pwd.getpwuid(0).pw_name};" if os.geteuid() == 0 else "",
-            folder=folder,
+        servers = _PROXY.format(
             upstream=upstream,
             port=port,
-            ssl="ssl" if authority else "",
+            ssl="ssl http2" if authority else "",
             certificate=f"ssl_certificate {pem}; ssl_certificate_key {pem};" if authority else "",
             path=path,
             target="shared" if shares_connections else upstream,
             slash="/" if path else "",
             lines=(_WEBSOCKETS if websockets else _SHARED if shares_connections else "") + lines,
         )
-        Path(folder, "nginx.conf").write_text(settings)
+        with nginx_with(servers):
+            yield f"{'https' if authority else 'http'}://127.0.0.1:{port}{path}"
+
+
+@contextmanager
+def nginx_with(servers: str) -> Iterator[None]:
+    """Run nginx during the block, with some directives in its `http` block."""
+    program = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
+    assert program, "install nginx, such as with `apt-get install nginx-light`"
+    with tempfile.TemporaryDirectory(prefix="calliope-nginx-") as folder:
+        user, log = f"user {pwd.getpwuid(0).pw_name};" if os.geteuid() == 0 else "", Path(folder, "log")
+        Path(folder, "nginx.conf").write_text(_SETTINGS.format(user=user, folder=folder, servers=servers))
         command = [program, "-p", folder, "-c", "nginx.conf", "-e", log]
         with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
             try:
@@ -92,6 +102,6 @@ def nginx(
                     assert process.poll() is None, log.read_text()
                     assert time.monotonic() < deadline, "nginx did not start"
                     time.sleep(0.01)
-                yield f"{'https' if authority else 'http'}://127.0.0.1:{port}{path}"
+                yield
             finally:
                 process.kill()

@@ -2,6 +2,7 @@
 
 feeds.py        `feed`: a live query as server-sent events; start here
 feed_ids.py     the ids of their events, which show a restore or a deleted stream
+client.py       `javascript_client`: serves client.js, which follows feeds and calls the HTTP API of a node
 responses.py    the streaming response of each framework
 lifespans.py    `lifespan`: what a service keeps open, and what happens if a part of it fails
 mounting.py     `mounted`: a lifespan and mounted applications for Django
@@ -13,10 +14,11 @@ origins.py      the origins that an application lists
 protocol.py     the types of ASGI
 """
 
+from calliope.web.client import javascript_client
 from calliope.web.feed_ids import feed_id
 from calliope.web.feeds import feed
 from calliope.web.lifespans import lifespan
 from calliope.web.mounting import mounted
 from calliope.web.stopping import until_stopped
 
-__all__ = ["feed", "feed_id", "lifespan", "mounted", "until_stopped"]
+__all__ = ["feed", "feed_id", "javascript_client", "lifespan", "mounted", "until_stopped"]

@@ -8,7 +8,7 @@ data: {"position": 17, …}
 :                               a sign of life, so that proxies keep the connection open
 
 event: failure                  the query failed; browsers use the name `error` for a lost connection
-data: {"error": "…"}
+data: {"error": "…", "status": 409}     409 or 410: the client cannot continue; 500: it may try again
 """
 
 import logging
@@ -22,6 +22,7 @@ import msgspec
 from calliope import UntypedEvent
 from calliope.domain.derived.inlet import DerivedRecord
 from calliope.domain.derived.stream import DerivedStream
+from calliope.errors import EventsRemovedError
 from calliope.events.bookmark import Bookmark
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
@@ -59,7 +60,6 @@ _HEADERS = {
 _ALIVE = b":\n\n"
 _END = b""
 _AHEAD = 16
-_FAILURE = b'event: failure\ndata: {"error":"the feed failed; see the log of the server"}\n\n'
 
 _LIVE_QUERIES = (
     Journal.live_records,
@@ -264,10 +264,13 @@ _json = msgspec.json.Encoder(enc_hook=_plain)
 
 def _failure(error: Exception) -> list[bytes]:
     if isinstance(error, _StaleIdError):
-        return [b"event: failure\n" + _message({"error": str(error)})]
-    # The client may be any visitor, so the reason goes only to the log.
-    _log.error("a feed failed: %s", error, exc_info=error)
-    return [_FAILURE]
+        reason, status = str(error), 409
+    else:
+        # The client may be any visitor, so the reason goes only to the log.
+        _log.error("a feed failed: %s", error, exc_info=error)
+        reason = "the feed failed; see the log of the server"
+        status = 410 if isinstance(error, EventsRemovedError) else 500
+    return [b"event: failure\n" + _message({"error": reason, "status": status})]
 
 
 async def _sign_of_life(state: None) -> tuple[bytes, None]:

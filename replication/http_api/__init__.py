@@ -4,6 +4,7 @@ Start reading at `server.py`.
 
 GET     /                                the routes of this API
 GET     /openapi.json                    this API in the form of OpenAPI 3.1
+GET     /client.js                       the JavaScript client; it needs no token
 GET     /health                          503 if the journal cannot be read, or after a fork, a split or a removal
 GET     /ready                           200 while the node is healthy, has caught up and reaches its cluster, else 503
 GET     /metrics                         in Prometheus' text format
@@ -29,7 +30,8 @@ DELETE  /ticket                          remove the ticket's cookie
 
 A segment of a path is percent-encoded: the key "a/b" is `/keys/a%2Fb`. `/key?name=…` and `/stream/events?name=…` name
 the same keys and streams by a parameter, which is the only way to reach the keys "." and "..". `HEAD` works wherever
-`GET` does. A change of a key can have a `request_id`, and the feeds of keys take `?end_of_present=true`.
+`GET` does. A change of a key can have a `request_id`, and the feeds of keys take `?end_of_present=true`. The header
+`Idempotency-Key` can replace `request_id` and `event_id`. The feeds of events take `?start_event=true`.
 
 A refusal is `{"error": "one sentence"}` and facts: 400 the request is wrong, 401 and 403 the caller may not do this,
 404 not found, 409 a conflict with stored data, 410 the events were archived, 412 the condition in If-Match does

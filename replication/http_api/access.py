@@ -44,6 +44,9 @@ PAGE = "/ui"
 PAGE_FILES = f"{PAGE}/files/"
 """How the paths of the page's own files begin. They contain no data, so they need no token."""
 
+CLIENT = "/client.js"
+"""The path of the JavaScript client."""
+
 _ILL_ENCODED = re.compile("%(?![0-9A-Fa-f]{2})")
 
 _SLASH_HINT = "write a slash in a name as %2F; if a proxy decodes that, use /key?name=… or /stream/events?name=…"
@@ -127,7 +130,7 @@ async def add_headers(request: web.Request, response: web.StreamResponse) -> Non
 
 async def _check(request: web.Request) -> None:
     need, token = _need_of(request), token_in(request)
-    # Browsers name the origin when they load a module script, and the page's files contain no data.
+    # Browsers name the origin when they load a module script, and neither the page's files nor the client have data.
     if not (need.level is None and _is_file(request)):
         check_origin(request, has_token=token is not None)
     if not request.app[TOKEN]:
@@ -148,7 +151,7 @@ def _need_of(request: web.Request) -> Need:
 
 def _is_file(request: web.Request) -> bool:
     resource = request.match_info.route.resource
-    return resource is not None and PAGE_FILES in resource.canonical
+    return resource is not None and (PAGE_FILES in resource.canonical or resource.canonical.endswith(CLIENT))
 
 
 def _check_encoding(path: str) -> None:

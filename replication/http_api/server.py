@@ -12,7 +12,7 @@ from calliope.journal import Journal
 from calliope.runtime.background_tasks import owned
 from replication.addresses import is_loopback, joined, parsed
 from replication.complaints import Complaints
-from replication.http_api import stream_routes
+from replication.http_api import client_routes, stream_routes
 from replication.http_api.access import IS_BEYOND_LIMIT, ON_ASKED, add_headers, answering, counting, greeting, sending
 from replication.http_api.answers import RefusedRequestError, answer
 from replication.http_api.bodies import BODY_BYTES_MAX
@@ -106,8 +106,8 @@ def application(
     """
     app = guarded(token, on_asked, is_beyond_limit)
     app[NODE], app[OBSERVED], app[CONDITIONAL] = node, ObservedValues(), ConditionalChanges()
-    for routes in (cluster_routes.routes, key_routes.routes, stream_routes.routes, ticket_routes.routes):
-        app.add_routes(routes)
+    for module in (cluster_routes, key_routes, stream_routes, ticket_routes, client_routes):
+        app.add_routes(module.routes)
     document_routes.add_documents(app)
     add_page(app, node.journal, page)
     return app

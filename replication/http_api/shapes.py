@@ -162,6 +162,12 @@ class RecordedEvent(TypedDict):
     data: Any
 
 
+class FeedStart(TypedDict):
+    """Begins a feed with start_event=true. Until an event has arrived, a new feed continues after this id."""
+
+    start: str
+
+
 class EventPage(TypedDict):
     """A page of events."""
 

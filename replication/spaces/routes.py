@@ -5,7 +5,7 @@
     /spaces/NAME/…              the HTTP API and the web page of a space
 
 Only a request with the token of a space opens that space. All others go to one application that has nothing but the
-files of the web page. So its answers are the same for a wrong token and for an unknown space.
+files of the web page and the JavaScript client. So its answers are the same for a wrong token and for an unknown space.
 """
 
 import secrets
@@ -18,6 +18,7 @@ from yarl import URL
 
 from calliope.errors import CalliopeError
 from replication.errors import SpaceUnavailableError
+from replication.http_api import client_routes
 from replication.http_api.access import OPEN_PATHS, Handler, sending
 from replication.http_api.answers import RefusedRequestError, refusal
 from replication.http_api.bodies import BODY_BYTES_MAX
@@ -56,7 +57,7 @@ class Routes:
         self._reception = Reception(tables, spaces)
         self._health = Health(spaces.registry, spaces, lambda: self._reception.refusals)
         locked = guarded(secrets.token_bytes(32), lambda transport: None, lambda request: False)
-        locked.add_routes(page_routes.routes)
+        locked.add_routes([*page_routes.routes, *client_routes.routes])
         locked.add_routes([web.get(path, _refuse_probe) for path in OPEN_PATHS])
         locked.middlewares.insert(locked.middlewares.index(sending) + 1, _closing)
         self._locked = _handler_of(locked)

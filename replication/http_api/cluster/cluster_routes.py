@@ -144,7 +144,7 @@ async def list_members(request: web.Request) -> web.Response:
     return answer({"members": members})
 
 
-@routes.delete("/members/{replica}")
+@routes.delete("/members/{replica:[^/]+}")
 @needs(MANAGE)
 @takes()
 @returning(shapes.RemovedMember)

@@ -14,7 +14,7 @@ HIDDEN_FOLDER = web.AppKey("hidden_folder", str)
 _REPORTS = ("/erasures", "/ui/data/")
 """How the routes begin that can list earlier errors …"""
 
-_OWN_DATA = ("/ui/data/events", "/ui/data/stream", "/ui/data/key")
+_OWN_DATA = ("/ui/data/events", "/ui/data/stream", "/ui/data/key", "/ui/data/value")
 """… except those that show the caller's events and values."""
 
 _ERROR_FIELDS = ("error", "key_error", "rebuild_error", "traceback", "problem", "forks")

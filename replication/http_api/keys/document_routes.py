@@ -20,7 +20,7 @@ _log = logging.getLogger("replication.http_api")
 def add_documents(app: web.Application) -> None:
     """Add the route to the application of a node."""
     app[_EDITORS] = []
-    app.router.add_get("/documents/{document:.+}", edit_document, allow_head=False)
+    app.router.add_get("/documents/{document:(?s:.+)}", edit_document, allow_head=False)
     app.on_shutdown.append(_end)
     has_warned = False
 

@@ -53,7 +53,7 @@ _starting = threading.Semaphore(3)  # so that the stories that run already get s
 def way_to(hub: Replica, authority: trustme.CA) -> Iterator[tuple[NarrowLink, str]]:
     """Yield the link, and the URL for the device."""
     manual = (THIS_RELEASE / "docs/replicas/running-a-hub.md").read_text()
-    [lines] = re.findall(r"```nginx\nlocation /sync/ \{\n *proxy_pass .*\n([^}]*)\}", manual)
+    [lines] = re.findall(r"\n *location /sync/ \{\n *proxy_pass .*\n([^}]*)\}", manual)
     with (
         nginx(f"http://{hub.address}", path="/sync", authority=authority, lines=lines) as url,
         narrow_link(url.split("/")[2], BYTES_A_SECOND, ROUND_TRIP_SECONDS) as link,

@@ -52,7 +52,9 @@ async def test_a_token_opens_the_api_and_the_page_of_its_space(tmp_path):
         await until(lambda: gc.collect() >= 0 and closed() is None)
 
 
-@pytest.mark.parametrize("path", ["keys", "feed", "health", "ready", "ui", "ui/data/about", "ui/files/data.js", "none"])
+@pytest.mark.parametrize(
+    "path", ["keys", "feed", "health", "ready", "ui", "ui/data/about", "ui/files/data.js", "client.js", "none"]
+)
 async def test_a_wrong_token_gets_the_answer_for_an_unknown_space_and_opens_nothing(tmp_path, path):
     async with hub_in(tmp_path) as hub:
         [secret] = await admitted(hub, "acme", "ana")
@@ -66,7 +68,7 @@ async def test_a_wrong_token_gets_the_answer_for_an_unknown_space_and_opens_noth
             for token in ("", foreign, secret)
         }
         [(status, _)] = answers
-        assert (status == 200) == (path in ("ui", "ui/files/data.js"))
+        assert (status == 200) == (path in ("ui", "ui/files/data.js", "client.js"))
         assert files_in(hub) == {"hub.lock"}
 
 

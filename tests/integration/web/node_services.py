@@ -6,7 +6,7 @@ from functools import partial
 from importlib import import_module
 
 from calliope import Journal, UntypedEvent
-from calliope.web import feed, lifespan, mounted
+from calliope.web import feed, javascript_client, lifespan, mounted
 from crdts import GCounter
 from replication.asgi import SharedNode
 
@@ -43,6 +43,7 @@ def with_fastapi():
     fastapi = import_module("fastapi")
     app = fastapi.FastAPI(lifespan=running)
     app.mount("/admin/calliope", shared)
+    app.add_route("/client.js", javascript_client)
     app.post("/visit/{request_id}")(visit)
 
     @app.get("/orders")
@@ -86,7 +87,11 @@ def with_litestar():
     async def _visits(request: litestar.Request) -> stream:
         return visits(request)
 
-    return litestar.Litestar([_node, _visit, _orders, _visits], lifespan=[running])
+    @litestar.get("/client.js")
+    async def _client(request: litestar.Request) -> stream:
+        return await javascript_client(request)
+
+    return litestar.Litestar([_node, _visit, _orders, _visits, _client], lifespan=[running])
 
 
 urlpatterns = []
@@ -106,6 +111,7 @@ def with_django():
         return visits(request)
 
     urlpatterns.extend([path("visit/<request_id>", _visit), path("orders", _orders), path("visits", _visits)])
+    urlpatterns.append(path("client.js", javascript_client))
     django = import_module("django.core.asgi").get_asgi_application()
     return mounted(django, {"/admin/calliope": shared}, lifespan=running)
 

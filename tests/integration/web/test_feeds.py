@@ -14,6 +14,7 @@ from starlette.requests import Request
 from calliope import Journal, Query, Source
 from calliope.copying import back_up, restore
 from calliope.domain import DerivedStream
+from calliope.errors import EventsRemovedError
 from calliope.events.bookmark import Bookmark
 from calliope.runtime.background_tasks import owned
 from calliope.web import feed, feed_id, feeds, lifespan, until_stopped
@@ -243,6 +244,12 @@ async def test_the_reason_of_a_failure_goes_to_the_log_and_not_to_the_client(cap
     assert text.startswith(":\n\ndata: 1\n\nevent: failure\n")
     assert "secret" not in text
     assert "secret" in caplog.text
+
+
+@pytest.mark.parametrize(("error", "status"), [(OSError(), 500), (EventsRemovedError("chat", 2), 410)])
+async def test_a_failure_says_whether_the_client_may_try_again(error, status):
+    text = await whole(feed(request(), Source.failed(error), restarts=True))
+    assert json.loads(text.rpartition("data: ")[2])["status"] == status
 
 
 async def test_a_quiet_feed_sends_signs_of_life(journal, monkeypatch):

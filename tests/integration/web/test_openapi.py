@@ -1,7 +1,9 @@
-"""The OpenAPI document describes real answers, and a TypeScript client that is generated from it compiles and runs."""
+"""The OpenAPI document describes real answers, and the clients that are generated from it run."""
 
 import json
 import shutil
+import sys
+from functools import partial
 from pathlib import Path
 from urllib.parse import urljoin
 
@@ -34,6 +36,7 @@ REQUESTS = [
     *(("GET", path, 200, None) for path in ("/streams/{stream}/events", "/stream/events?name=s", "/events?limit=1")),
     *(("GET", path, 200, None) for path in ("/keys/{key}/feed", "/key/feed?name=no&end_of_present=true", "/feed")),
     *(("GET", path, 200, None) for path in ("/updates?observed=true", "/streams/{stream}/feed", "/stream/feed?name=s")),
+    ("GET", "/feed?start_event=true", 200, None),
     ("POST", "/key?name=k", 409, {"type": "GCounter", "method": "increment"}),
     ("POST", "/key?name=stock", 409, {"type": "BoundedCounter", "method": "decrement", "arguments": [1]}),
     ("POST", "/key?name=k", 504, ADD | {"replicas": 3, "timeout": 0.01}),
@@ -89,16 +92,18 @@ async def _returning(value):
     return value
 
 
-@pytest.mark.soak
-async def test_a_generated_typescript_client_compiles_and_runs_through_a_proxy(tmp_path):
-    async def run(*command):
-        with anyio.fail_after(600):
-            done = await anyio.run_process(command, cwd=folder, check=False)
-        assert done.returncode == 0, (done.stdout + done.stderr).decode()
-        return done.stdout
+async def run_in(folder, *command):
+    with anyio.fail_after(600):
+        done = await anyio.run_process(command, cwd=folder, check=False)
+    assert done.returncode == 0, (done.stdout + done.stderr).decode()
+    return done.stdout
 
+
+@pytest.mark.soak
+async def test_a_generated_typescript_client_runs_through_a_proxy_and_our_own_client_has_strict_types(tmp_path):
     assert shutil.which("npm"), "this test needs Node.js and npm: `apt-get install nodejs npm`"
     folder = shutil.copytree(Path(__file__).with_name("typescript"), tmp_path / "client")
+    run = partial(run_in, folder)
     await run("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund")
     async with (
         Node.open("memory://", replica_id="berlin") as node,
@@ -109,9 +114,11 @@ async def test_a_generated_typescript_client_compiles_and_runs_through_a_proxy(t
             document = await (await session.get(f"{public}/openapi.json")).json()
             (folder / "openapi.json").write_text(json.dumps(document))
             await run("node_modules/.bin/openapi-typescript", "openapi.json", "-o", "api.d.ts")
-            await run("node_modules/.bin/tsc", "--strict", "--target", "es2022", "--module", "nodenext", "client.ts")
+            (folder / "calliope.js").write_bytes(await (await session.get(f"{public}/client.js")).read())
+            options = ["--strict", "--checkJs", "--target", "es2022", "--module", "nodenext", "--outDir", "built"]
+            await run("node_modules/.bin/tsc", *options, "client.ts", "page.ts")
             server = urljoin(f"{public}/openapi.json", document["servers"][0]["url"])
-            printed = await run("node", "client.js", server, TOKEN)
+            printed = await run("node", "built/client.js", server, TOKEN)
     assert json.loads(printed) == {
         "visits": 2,
         "sequenceNumber": 1,
@@ -120,3 +127,35 @@ async def test_a_generated_typescript_client_compiles_and_runs_through_a_proxy(t
         "members": ["berlin"],
         "followed": {"amount": 30},
     }
+
+
+GENERATED_CLIENT_PROGRAM = """
+import sys
+from generated import Client
+from generated.api.default import append_event, show_key, update_key
+from generated.models import EventRequest, OperationRequest
+
+with Client(sys.argv[1], httpx_args={"trust_env": False}) as client:
+    update_key.sync("a/{b}", client=client, body=OperationRequest("GCounter", "increment", arguments=[2]))
+    for _attempt in range(2):
+        paid = append_event.sync("orders", client=client, body=EventRequest("Paid"), idempotency_key="pay-17")
+    print(show_key.sync("a/{b}", client=client).value, paid.sequence_number)
+"""
+
+
+@pytest.mark.soak
+async def test_a_generated_python_client_has_a_function_for_every_route_and_runs(tmp_path):
+    async with (
+        Node.open("memory://", replica_id="berlin") as node,
+        serving(node, "127.0.0.1:0") as url,
+        aiohttp.ClientSession() as session,
+    ):
+        document = await (await session.get(f"{url}/openapi.json")).json()
+        (tmp_path / "openapi.json").write_text(json.dumps(document))
+        (tmp_path / "config.json").write_text('{"post_hooks": []}')  # they would only format the code
+        options = ["--path=openapi.json", "--config=config.json", "--meta=none", "--output-path=generated"]
+        await run_in(tmp_path, sys.executable, "-m", "openapi_python_client", "generate", *options)
+        printed = await run_in(tmp_path, sys.executable, "-c", GENERATED_CLIENT_PROGRAM, url)
+    operations = {each["operationId"] for path in document["paths"].values() for each in path.values()}
+    assert {file.stem for file in tmp_path.glob("generated/api/default/[a-z]*.py")} == operations
+    assert printed.split() == [b"2", b"1"]

@@ -2,7 +2,7 @@
 
 import asyncio
 import json
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 
 import anyio
 import pytest
@@ -12,7 +12,9 @@ from calliope import CorruptRecordError, UntypedEvent
 from crdts import ORSet
 from replication import Node
 from replication.http_api import feeds
+from replication.http_api.answers import encoded
 from replication.http_api.feeds import FEEDS
+from replication.http_api.keys.feed_elements import FeedElements
 from replication.http_api.server import Access, Rights, Token, serving
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.keys.replicators import written
@@ -256,7 +258,8 @@ async def test_damage_ends_a_feed_with_an_error():
         async with feed(berlin, "/feed", Accept="text/event-stream") as response:
             assert await next_line(response) == ":"
             assert await next_line(response) == "event: failure"
-            assert "checksum" in await next_line(response)
+            failure = json.loads((await next_line(response)).removeprefix("data: "))
+            assert ("checksum" in failure["error"], failure["status"]) == (True, 500)
 
 
 async def test_feeds_end_with_the_server():
@@ -386,3 +389,40 @@ async def test_a_feed_with_checked_ids_ends_at_a_setback():
             assert await next_text(response) == "lost"
             berlin.node.journal.store.tail.go_back(0)
             assert "has lost the events after position 0" in (await next_element(response))["error"]
+
+
+@pytest.mark.parametrize("path", ["/feed?", "/streams/room/feed?", "/feed?checked_ids=true&"])
+async def test_a_feed_shows_its_start_only_if_asked_to(path):
+    async with api() as berlin:
+        await say(berlin, "before")
+        async with feed(berlin, f"{path}after=now&start_event=true") as response:
+            start = (await next_element(response))["start"]
+        async with feed(berlin, f"{path}after=now&start_event=true", Accept="text/event-stream") as response:
+            lines = [await next_line(response) for _ in range(3)]
+            assert lines == [f"id: {start}", "event: start", f'data: {{"start":"{start}"}}']
+        async with feed(berlin, f"{path}after=now", Accept="text/event-stream") as response:
+            assert [await next_line(response) for _ in range(2)] == [f"id: {start}", ":"]
+        await say(berlin, "in between")
+        async with feed(berlin, f"{path}after={start}") as response:
+            assert await next_text(response) == "in between"
+
+
+async def test_feeds_that_share_a_value_each_get_the_changes_since_their_own_last_one():
+    async def next_update(offsets, speed):
+        elements, updates = viewers[offsets, speed]
+        shown = json.loads(encoded(elements.element(await anext(updates))[1]))
+        return shown["value"], shown["changes"]
+
+    async with api() as berlin, AsyncExitStack() as stack:
+        viewers = {}
+        await berlin.do("note", "Text", "insert", 0, "🙂")
+        for viewer in (("characters", "quick"), ("characters", "slow"), ("utf-16", "quick")):
+            updates = await stack.enter_async_context(aclosing(aiter(berlin.node.replicator.updates(prefix=""))))
+            viewers[viewer] = FeedElements(berlin.node, None, viewer[0]), updates
+            await next_update(*viewer)
+        await berlin.do("note", "Text", "insert", 1, "a")
+        assert await next_update("characters", "quick") == ("🙂a", [[[1], "", "a"]])
+        assert await next_update("utf-16", "quick") == ("🙂a", [[[2], "", "a"]])
+        await berlin.do("note", "Text", "insert", 2, "b")
+        assert await next_update("characters", "quick") == ("🙂ab", [[[2], "", "b"]])
+        assert await next_update("characters", "slow") == ("🙂ab", [[[1], "", "ab"]])

@@ -1,6 +1,7 @@
 """`/keys` of a node's HTTP API: values, operations by name, quorums, pages."""
 
 from io import BytesIO
+from urllib.parse import quote
 
 import pytest
 from yarl import URL
@@ -263,3 +264,17 @@ async def test_a_body_that_is_not_json_or_too_large_is_rejected():
             assert "the body" in (await response.json())["error"]
         response = await berlin.client.post("/keys/key", data=BytesIO(b"[" + b" " * 3_000_000))
         assert (response.status, (await response.json())["error"]) == (413, "a body must have at most 2097152 bytes")
+
+
+@pytest.mark.parametrize("name", ["{6F9619FF}", "}", "a/{b}/feed", "%2F%7B", "a\nb", "".join(map(chr, range(32, 127)))])
+async def test_every_percent_encoded_name_works_in_a_path(name):
+    def url(path):
+        return URL(path.format(quote(name, safe="")), encoded=True)
+
+    async with api() as berlin:
+        assert (await berlin.post(url("/keys/{}"), type="GCounter", method="increment"))["key"] == name
+        assert (await berlin.post(url("/streams/{}/events"), type="Placed"))["stream_id"] == name
+        for path in ("/keys/{}", "/keys/{}/feed", "/streams/{}/events", "/streams/{}/feed"):
+            assert (await berlin.client.head(url(path), headers={"Connection": "close"})).status == 200
+        assert (await berlin.delete(url("/keys/{}")))["key"] == name
+        assert "there is no member" in (await berlin.delete(url("/members/{}"), 404))["error"]

@@ -1,6 +1,7 @@
 """Changes over HTTP that are based on a version, and indexes in UTF-16 units."""
 
 import json
+import re
 
 import pytest
 
@@ -246,3 +247,16 @@ async def test_a_deletion_with_if_match_spares_a_key_that_has_changed():
         assert (await berlin.get("/keys"))["keys"] == []
         times = await berlin.node.replicator.updates(prefix=EXPIRY).take(1).run_collect()
         assert times[0].value.value == {}
+
+
+async def test_a_look_at_a_key_on_the_web_page_is_not_the_last_read():
+    async with api() as berlin:
+        for job in ("a", "b", "c"):
+            await berlin.do("jobs", "RGA", "append", job)
+        script = await (await berlin.client.get("/ui/files/replicas.js")).text()
+        shown = [await berlin.get(path, name="jobs") for path in re.findall(r'ask\("([^"]+)", \{ name\b', script)]
+        assert shown[0] == {"type": "RGA", "value": ["a", "b", "c"]}
+        for _ in range(2):
+            await berlin.do("jobs", "RGA", "delete", 0)
+        assert await berlin.value("jobs") == ["c"]
+        await berlin.get("/ui/data/value", 404, name="missing")

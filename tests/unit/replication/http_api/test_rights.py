@@ -37,7 +37,7 @@ TOKENS = {name: Token(f"{name}-0123456789abcdef".encode(), rights) for name, rig
 
 APP = "https://app.example.org"
 
-OPEN_ROUTES = {"/health", "/ready", "/ui", "/ui/", "/ui/files/{name}"}
+OPEN_ROUTES = {"/client.js", "/health", "/ready", "/ui", "/ui/", "/ui/files/{name}"}
 
 
 @pytest.fixture
@@ -411,3 +411,15 @@ async def test_tracestate_is_stored_with_traceparent(lines, stored):
             response = await berlin.client.post("/streams/s/events", json={"type": "Paid"}, headers=headers)
         metadata = (await response.json())["metadata"]
     assert (metadata["traceparent"], metadata.get("tracestate")) == (parent, stored)
+
+
+async def test_every_origin_may_load_the_client_without_a_token_also_from_a_sub_application():
+    async with shop() as berlin:
+        parent = web.Application()
+        parent.add_subapp("/calliope", application(berlin.node, Access(*TOKENS.values())))
+        async with TestClient(TestServer(parent)) as mounted:
+            for client, root in ((berlin.client, ""), (mounted, "/calliope")):
+                response = await client.get(f"{root}/client.js", headers={"Origin": "https://other.example.org"})
+                assert (response.status, response.content_type) == (200, "text/javascript")
+                assert response.headers["Access-Control-Allow-Origin"] == "*"
+                assert (await client.get(f"{root}/keys/client.js")).status == 401

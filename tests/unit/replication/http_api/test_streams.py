@@ -222,3 +222,18 @@ async def test_removed_events_have_their_own_status_and_can_be_skipped():
         assert await texts(berlin, "/ui/data/events") == await texts(berlin, "/ui/data/stream", id="room") == ["c"]
         await berlin.get("/ui/data/events/1", 404)
         assert (await berlin.get("/ui/data/followers"))["followers"] == []
+
+
+async def test_the_header_idempotency_key_is_the_id_of_an_event_that_has_no_other():
+    async def append(*keys, status=200, **body):
+        headers = [("Idempotency-Key", key) for key in keys]
+        async with berlin.client.post("/streams/room/events", json=SAID | body, headers=headers) as response:
+            assert response.status == status
+            return (await response.json()).get("id")
+
+    async with api() as berlin:
+        assert [await append("a"), await append('"a"'), await append(event_id="a")] == ["a"] * 3
+        assert [await append(random, event_id="b") for random in ("x", "y")] == ["b"] * 2
+        for keys in (["c", "d"], [""], ["c" * 129]):
+            await append(*keys, status=400)
+        assert await texts(berlin) == ["hello", "hello"]

@@ -9,7 +9,7 @@ from functools import partial
 
 from crdts import LWWMap, ORMap
 from replication import VersionToken
-from tests.growth import bystanders, clusters, crowds, memory, stored, values
+from tests.growth import bystanders, clusters, crowds, memory, stored, values, viewers
 from tests.growth.parts import Added, Rare, drain
 from tests.growth.rows import LINEAR, Row
 
@@ -68,6 +68,7 @@ ROWS = [
     Row("crowd/sync", crowds.syncing_crowd, (10, 100), (30, 300)),
     Row("crowd/records", crowds.record_crowd, None, (50, 500)),
     Row("crowd/timers", crowds.timer_crowd, SMALL, (100, 2_000)),
+    Row("crowd/viewers", viewers.board_viewers, (1, 50), (1, 50), {"move a card": 4.0}),  # each has a socket
     Row("stored/prefixes", stored.prefixes, (100, 2_000), LARGE),
     Row("stored/streams", stored.stored_streams, None, LARGE),
     Row("stored/keys", partial(stored.stored_keys, "plain"), None, LARGE),

@@ -27,3 +27,4 @@ def _modules_of(package: str) -> Iterator[str]:
 hiddenimports = [module for package in _PACKAGES for module in _modules_of(package)]
 hiddenimports += [module for module in _IF_INSTALLED if find_spec(module.partition(".")[0])]
 datas = [(str(files("replication") / "http_api/page/files"), "replication/http_api/page/files")]
+datas += [(str(files("calliope") / "web/client.js"), "calliope/web")]

@@ -53,6 +53,7 @@ class Bank:
             instance=instance,
             takeover_seconds=TAKEOVER_SECONDS,
             strict_order=True,
+            unique_ids=True,
         )
         self._projection, self._view = revenue_of(journal)
 

@@ -34,6 +34,7 @@ async def invoicing(around: Surroundings) -> AsyncIterator[Subsystem]:
         events=OrderPlaced | CancellationRequested,
         commands=CreateInvoice | CancelInvoice,
         deliver=repository.execute,
+        unique_ids=True,
         clock=around.clock,
     )
     async with SqlView(around.directory / "invoicing.db", *TABLES) as view:

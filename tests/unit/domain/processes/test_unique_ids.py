@@ -1,0 +1,150 @@
+"""Events that share an id get commands of their own with `unique_ids`, and a warning without it."""
+
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from typing import Any
+from uuid import NAMESPACE_URL, uuid5
+
+import pytest
+
+from calliope import Journal, RecordedEvent
+from calliope.copying import copy_journal
+from calliope.domain import ParkedEvents, Process, ProcessManager, Receptor, Send
+from tests.unit.domain.processes.billing import Bill, Ordered, rest
+
+pytestmark = pytest.mark.anyio
+
+KINDS = pytest.mark.parametrize("kind", ["receptor", "process"])
+SHARED_IDS = pytest.mark.parametrize("event_id", ["run-1", "0123456789abcdef-7"], ids=["chosen", "of another event"])
+
+
+class Gateway:
+    """Carries out one command for each id, as a payment gateway does."""
+
+    def __init__(self) -> None:
+        self.by_id: dict[str, int] = {}
+        self.broken: set[int] = set()
+
+    async def __call__(self, to: str, command: Bill, /, *, command_id: str) -> None:
+        self.by_id.setdefault(command_id, command.number)
+
+    @property
+    def numbers(self) -> list[int]:
+        return list(self.by_id.values())
+
+    def bill(self, order: Ordered) -> Send:
+        if order.number in self.broken:
+            raise KeyError("currency")
+        return Send(Bill(order.number), to="gateway")
+
+    def follower(self, kind: str, journal: Journal, **options: Any) -> Any:
+        options |= {"events": Ordered, "commands": Bill, "deliver": self}
+        if kind == "receptor":
+            return Receptor(journal, "billing", lambda record: self.bill(record.data), **options)
+        process = Process(0, lambda _: "all", lambda _, event: self.bill(event), lambda count, _: count + 1)
+        return ProcessManager(journal, "billing", process, **options)
+
+    async def catch_up(self, kind: str, journal: Journal, **options: Any) -> None:
+        async with self.follower(kind, journal, **options).running():
+            await rest()
+
+
+@pytest.fixture
+async def journal() -> AsyncIterator[Journal]:
+    async with Journal.open("memory://") as opened:
+        yield opened
+
+
+async def order(journal: Journal, number: int, event_id: str | None = None) -> RecordedEvent[Ordered]:
+    reply = await journal.event_stream(f"order-{number}", Ordered).persist(Ordered(number), event_id=event_id)
+    return reply.records[0]
+
+
+def id_of_0_7_0(kind: str, record: RecordedEvent[Ordered]) -> str:
+    sender = "billing" if kind == "receptor" else "calliope:process:billing:all"
+    return str(uuid5(uuid5(NAMESPACE_URL, "urn:calliope:command"), f"{sender}\0{record.id}\0{0}"))
+
+
+@KINDS
+@SHARED_IDS
+async def test_each_stream_gets_its_command_once_also_with_two_workers(journal, kind, event_id, caplog):
+    gateway = Gateway()
+    for number in (1, 2, 3):
+        await order(journal, number, event_id)
+    async with gateway.follower(kind, journal, unique_ids=True).running():
+        await gateway.catch_up(kind, journal, unique_ids=True)
+    await journal.snapshots.delete_snapshots(f"calliope:{kind}:billing/checkpoint")
+    await gateway.catch_up(kind, journal, unique_ids=True)
+    assert gateway.numbers == [1, 2, 3]
+    assert not caplog.records
+
+
+@KINDS
+@SHARED_IDS
+async def test_by_default_the_ids_stay_and_a_warning_names_both_streams(journal, kind, event_id, caplog):
+    gateway = Gateway()
+    first = await order(journal, 1, event_id)
+    await order(journal, 2, event_id)
+    other = await order(journal, 3)
+    await gateway.catch_up(kind, journal)
+    assert gateway.by_id == {id_of_0_7_0(kind, first): 1, id_of_0_7_0(kind, other): 3}
+    [warning] = caplog.messages
+    assert all(part in warning for part in ("'order-1'", "'order-2'", "unique_ids"))
+
+
+@KINDS
+async def test_a_time_changes_only_the_ids_of_events_from_then_on(kind):
+    gateway, now = Gateway(), [1_000_000]
+    async with Journal.open("memory://", clock=lambda: now[0]) as journal:
+        early = await order(journal, 1, "run-1")
+        now[0] = 2_000_000
+        late = await order(journal, 2, "run-1")
+        await gateway.catch_up(kind, journal, unique_ids=late.timestamp)
+    assert gateway.numbers == [1, 2]
+    assert gateway.by_id[id_of_0_7_0(kind, early)] == 1
+
+
+@KINDS
+async def test_a_parked_event_is_handled_although_another_stream_has_its_id(journal, kind):
+    gateway = Gateway()
+    gateway.broken.add(2)
+    for number, event_id in ((1, "run-1"), (2, "run-1"), (3, None)):
+        await order(journal, number, event_id)
+    async with gateway.follower(kind, journal, unique_ids=True).running():
+        await rest()
+        gateway.broken.clear()
+        [parked] = await ParkedEvents(journal).all()
+        await ParkedEvents(journal).retry(parked)
+        await rest()
+    assert gateway.numbers == [1, 3, 2]
+
+
+@KINDS
+async def test_a_renumbered_copy_repeats_no_reaction_and_no_command(journal, kind):
+    gateway = Gateway()
+    await journal.event_stream("deleted", Bill).persist([Bill(0)] * 4)
+    for number in (1, 2, 3):  # a reaction has three records, so each old position leads to the next order in the copy
+        await order(journal, number, "run-1")
+        await gateway.catch_up(kind, journal, unique_ids=True)
+    await journal.delete_stream("deleted")
+    async with Journal.open("memory://") as copy:
+        await copy_journal(journal, copy, renumber=True)
+        await order(copy, 4)
+        await gateway.catch_up(kind, copy, unique_ids=True)
+        if kind == "process":
+            assert (await gateway.follower(kind, copy).status("all")).state == 4
+    assert gateway.numbers == [1, 2, 3, 4]
+
+
+@KINDS
+@pytest.mark.parametrize(
+    ("value", "error", "text"),
+    [
+        (None, TypeError, "True, False or a datetime, not None"),
+        ("2027-02-01", TypeError, "True, False or a datetime"),
+        (datetime(2027, 2, 1, tzinfo=UTC).replace(tzinfo=None), ValueError, "time zone"),
+    ],
+)
+async def test_a_wrong_argument_is_refused(journal, kind, value, error, text):
+    with pytest.raises(error, match=f"unique_ids must .*{text}"):
+        Gateway().follower(kind, journal, unique_ids=value)

@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-import anyio
 from anyio.abc import TaskGroup
 
 from calliope.context import caused_by
@@ -35,6 +34,7 @@ from calliope.domain.reacting.agenda import Agenda
 from calliope.domain.reacting.delivering import Outcome, derived_id, parked_command
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.parked import Parked, ends_run, in_words
+from calliope.domain.reacting.permits import Permit, Permits
 from calliope.domain.reacting.stop import Stop
 from calliope.errors import UnreadableEventError
 from calliope.event import definition_of
@@ -90,7 +90,7 @@ class ProcessDeliveries:
         self._stop = stop
         self._tasks = tasks
         self._settled = settled
-        self._permits = anyio.Semaphore(parts.parallelism)
+        self._permits = Permits(parts.parallelism)
         self._room = Signal()
         self.delivering: set[str] = set()
 
@@ -142,12 +142,15 @@ class ProcessDeliveries:
 
     async def _deliver(self, record: RecordedEvent[CommandDecided], instance: ProcessInstance[Any, Any]) -> None:
         with caused_by(record):
-            async with self._permits:
-                outcome = await self._outcome_of(record)
+            permit = await self._permits.acquire()
+            try:
+                outcome = await self._outcome_of(record, permit)
+            finally:
+                permit.release()
             if not outcome.is_open:
                 await self._record(record.data, outcome, instance)
 
-    async def _outcome_of(self, record: RecordedEvent[CommandDecided]) -> Outcome:
+    async def _outcome_of(self, record: RecordedEvent[CommandDecided], permit: Permit) -> Outcome:
         decided = record.data
         decoded = partial(self._parts.commands.value_of, decided.command, record)
         try:
@@ -155,7 +158,7 @@ class ProcessDeliveries:
         except UnreadableEventError as error:  # the class of the command was changed or removed
             return Outcome(error=in_words(error), cause=error)
         return await self._parts.delivery.outcome_of(
-            decided.to, command, decided.command_id, self._stop, decrypted=decoded
+            decided.to, command, decided.command_id, self._stop, decrypted=decoded, permit=permit
         )
 
     async def _record(self, decided: CommandDecided, outcome: Outcome, instance: ProcessInstance[Any, Any]) -> None:

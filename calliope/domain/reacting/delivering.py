@@ -10,8 +10,9 @@ from uuid import NAMESPACE_URL, uuid5
 
 from calliope.domain.errors import CommandExpiredError
 from calliope.domain.reacting.activity import counted
-from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgres_away
+from calliope.domain.reacting.outages import OUTAGE_BACKOFF, Outages, is_journal_away, is_missing_file, is_postgres_away
 from calliope.domain.reacting.parked import Parked, in_words, storable, text_of
+from calliope.domain.reacting.permits import Permit
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.reacting.user_calls import finish
 from calliope.domain.rejection import Rejection, failed_streams
@@ -24,6 +25,9 @@ from calliope.personal.redaction import without_text
 
 REASONS_CHARACTERS_MAX = 64_000
 """How much of the reasons of one rejection is recorded, in all. It must fit into one event, next to the command."""
+
+FILE_WARNING_ATTEMPT = 10
+"""The attempt at which the log warns of a missing file, after about half a minute. A short delay is normal."""
 
 _logger = logging.getLogger(__name__)
 
@@ -65,6 +69,8 @@ class Delivery:
 
     While a database or service is unavailable, a command waits. Such failures count as attempts only if other commands
     succeed meanwhile, because then only this command's destination does not answer.
+
+    A command whose file has not arrived waits too, however many other commands succeed, and it lets them go ahead.
 
     Args:
         deliver: executes a command.
@@ -111,16 +117,21 @@ class Delivery:
         stop: Stop | None = None,
         *,
         decrypted: Callable[[], object] | None = None,
+        permit: Permit | None = None,
+        on_wait: Callable[[Exception], None] = lambda error: None,
     ) -> Outcome:
         """Deliver a command until it is answered or given up, or until a stop is requested between two attempts.
 
         Each attempt gets a command with personal data from `decrypted`, because the person may have been forgotten
         while the command waited. The aggregate would store the old values with a new key.
 
+        The caller's `permit` is released while the command waits for a file. `on_wait` gets each error of the
+        destination for which the command waits without using up an attempt.
+
         After cancellation it may or may not have been delivered; delivering it again with the same id is safe.
         """
         stop = stop or Stop()
-        failures, carried_out = 0, self._carried_out
+        failures, file_misses, carried_out = 0, 0, self._carried_out
         failed: list[str] = []
         while not stop.requested:
             try:
@@ -131,8 +142,17 @@ class Delivery:
             except self._rejections as rejection:
                 return Outcome(reasons=reasons_of(rejection), rejected_in=failed[-1] if failed else None)
             except Exception as error:
+                if is_missing_file(error) and self._outages.is_outage(error):
+                    file_misses += 1
+                    on_wait(error)
+                    await stop.unless_requested(partial(self._wait_for_file, to, error, file_misses, permit))
+                    continue
+                if is_journal_away(error):
+                    await stop.unless_requested(partial(self._outages.wait, error))
+                    continue
                 is_general = carried_out == self._carried_out or is_postgres_away(error)
-                if is_journal_away(error) or (is_general and self._outages.is_outage(error)):
+                if is_general and self._outages.is_outage(error):
+                    on_wait(error)
                     await stop.unless_requested(partial(self._outages.wait, error))
                     continue
                 failures, carried_out = failures + 1, self._carried_out
@@ -147,6 +167,20 @@ class Delivery:
                 self._outages.over()
                 return Outcome()
         return Outcome(is_open=True)
+
+    async def _wait_for_file(self, to: str, error: Exception, misses: int, permit: Permit | None) -> None:
+        """Pause without the permit.
+
+        `Outages.wait` cannot serve here. Each command that succeeds would end its outage, so a busy system would try
+        the file ten times a second, and log two warnings each time.
+        """
+        if misses == FILE_WARNING_ATTEMPT:
+            _logger.warning("a command to %r still waits for a file: %s", to, self._outages.hide(error))
+        if permit is not None:
+            permit.release()
+        await self._clock.sleep(OUTAGE_BACKOFF.pause_seconds(misses, self._chance()))
+        if permit is not None:
+            await permit.acquire_again()
 
 
 def log_rejection(

@@ -22,11 +22,13 @@ from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.own_streams import reserved_name
 from calliope.domain.reacting.parked import Parked, parked_at
 from calliope.domain.reacting.partitions import Division, Partition
+from calliope.domain.reacting.permits import Permit, Permits
 from calliope.domain.reacting.start import After, first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.receptors.answered import AnsweredCommands
 from calliope.domain.receptors.commands import ReceptorCommand, ReceptorCommands
 from calliope.domain.receptors.events import ReceptorParked
+from calliope.domain.receptors.stall import StallWarning
 from calliope.event import definition_of
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
@@ -85,7 +87,8 @@ class ReceptorRun(Generic[Event]):
         self._turn = turn
         self._stop = stop
         self._tasks = tasks
-        self._permits = anyio.Semaphore(parallelism)
+        self._permits = Permits(parallelism)
+        self._stall = StallWarning(log.title, parallelism)
         self._open: dict[int, int] = {}  # the number of unanswered commands, by position
         self._left_open: set[int] = set()  # left by the last run, and not started again yet
         self._answered = AnsweredCommands(journal, partition.name)
@@ -198,22 +201,29 @@ class ReceptorRun(Generic[Event]):
         """Start lanes in the order of their first events, as many at the same time as allowed."""
         while True:
             while self._ready:
-                await self._permits.acquire()
-                self._tasks.start_soon(self._run_lane, self._ready.popleft())
+                permit = await self._permits.acquire()
+                self._tasks.start_soon(self._run_lane, self._ready.popleft(), permit)
             await self._new_lane.wait()
 
-    async def _run_lane(self, to: str) -> None:
+    async def _run_lane(self, to: str, permit: Permit) -> None:
         lane = self._lanes[to]
-        while lane and await self._deliver(lane[0]):
+        while lane and await self._deliver(lane[0], permit):
             await self._note_answered(lane.popleft())
         del self._lanes[to]
-        self._permits.release()
+        permit.release()
         self._change.set()
 
-    async def _deliver(self, command: ReceptorCommand) -> bool:
+    async def _deliver(self, command: ReceptorCommand, permit: Permit) -> bool:
         """Deliver a command; return whether it was answered."""
         await self._outages.through(self._turn.check)
-        return not (await self._commands.deliver(command, self._stop)).is_open
+        outcome = await self._commands.deliver(command, self._stop, permit, partial(self._note_waiting, command.to))
+        self._stall.note_answered(command.to)
+        return not outcome.is_open
+
+    def _note_waiting(self, to: str, error: Exception) -> None:
+        # A waiting command fails again within seconds, so a stall that begins later is noticed here too.
+        self._stall.note_waiting(to, error)
+        self._stall.check(len(self._lanes), len(self._open), OPEN_EVENTS_MAX)
 
     async def _note_answered(self, command: ReceptorCommand) -> None:
         position = command.cause.position

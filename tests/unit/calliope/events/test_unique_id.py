@@ -7,6 +7,7 @@ import pytest
 from calliope import Journal, RecordedEvent, UntypedEvent
 from calliope.copying import copy_journal
 from calliope.event_log import export_json_lines, import_rows, read_json_lines
+from calliope.event_log.columns import EXACT_JSON_LINES
 from calliope.stores.record import Attributes, StoredRecord, StoredType
 from tests.unit.calliope.orders import Paid
 
@@ -44,6 +45,6 @@ async def test_copies_and_exports_keep_it(journal: Journal):
     await export_json_lines(journal.records(event_type=UntypedEvent), exported := io.StringIO())
     async with Journal.open("memory://") as copy, Journal.open("memory://") as imported:
         await copy_journal(journal, copy, plain_only=True)
-        await import_rows(imported, read_json_lines(io.StringIO(exported.getvalue())))
+        await import_rows(imported, read_json_lines(io.BytesIO(exported.getvalue().encode()), EXACT_JSON_LINES))
         assert await unique_ids(copy) == expected[:2]
         assert await unique_ids(imported) == expected

@@ -1,17 +1,17 @@
 """Delivers the commands of processes: in order for each process, and for many processes at the same time.
 
-The manager that wrote a reaction also delivers its commands. If several managers run the same process, each of them
-checks after `takeover_seconds` whether a command of another manager still waits for its answer. If so, it assumes that
-the other manager has crashed, and delivers the command itself. So two managers rarely deliver the same command. It is
-harmless if the command was accepted, because the aggregate recognises its id. A rejected command leaves no trace in the
-aggregate, so a second delivery may be accepted; then the outcome that was recorded first counts.
+If several workers run the same manager, the *owner* of a process delivers its commands. That is the worker that wrote
+the first of the waiting commands, or the last answer. `takeovers.py` says when another worker replaces it.
+
+A worker that was only suspended can be replaced too, and two workers then deliver one command. That is harmless if the
+command was accepted, because the aggregate recognises its id. A rejected command leaves no trace in the aggregate, so a
+second delivery may be accepted; then the outcome that was recorded first counts, and its writer is the owner.
 
 Invariant: the next command of a process is delivered only after the answer to the previous one is durable.
 """
 
 import logging
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -30,7 +30,7 @@ from calliope.domain.processes.events import (
 from calliope.domain.processes.instance import INSTANCE, REJECTED_IN, ProcessInstance
 from calliope.domain.processes.instances import ProcessInstances
 from calliope.domain.processes.parts import ProcessParts
-from calliope.domain.reacting.agenda import Agenda
+from calliope.domain.processes.takeovers import LOOK_SECONDS, Takeovers
 from calliope.domain.reacting.delivering import Outcome, derived_id, parked_command
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.parked import Parked, ends_run, in_words
@@ -46,17 +46,7 @@ PARKED_COMMAND = definition_of(CommandParked).name
 DELIVERING_PROCESSES_MAX = 1_000
 """The maximum number of processes that wait for answers; at this number, no further events are received."""
 
-_TAKEOVERS_MAX = 256
-
 _logger = logging.getLogger(__name__)
-
-
-@dataclass(frozen=True)
-class _Takeover:
-    """A command that another manager is delivering, and that is checked again later."""
-
-    process_id: str
-    command_id: str
 
 
 class ProcessDeliveries:
@@ -66,10 +56,9 @@ class ProcessDeliveries:
         instances: the processes.
         parts: the parts of the manager.
         log: the manager's log.
-        agenda: holds the times at which commands of other managers are checked.
         stop: once it is requested, no further delivery starts.
         tasks: the task group in which the deliveries run.
-        settled: called when a process has no command under way any more.
+        settled: called when a process may have no command left.
     """
 
     def __init__(
@@ -77,7 +66,6 @@ class ProcessDeliveries:
         instances: ProcessInstances[Any, Any],
         parts: ProcessParts[Any, Any],
         log: FollowerLog,
-        agenda: Agenda[Any],
         stop: Stop,
         tasks: TaskGroup,
         settled: Callable[[str, ProcessInstance[Any, Any]], None],
@@ -85,25 +73,23 @@ class ProcessDeliveries:
         self._instances = instances
         self._parts = parts
         self._log = log
-        self._takeover_microseconds = int(parts.takeover_seconds * 1_000_000)
-        self._agenda: Agenda[_Takeover] = agenda
+        self._takeovers = Takeovers(parts, self.current, self._attend_again, self._start)
         self._stop = stop
         self._tasks = tasks
         self._settled = settled
         self._permits = Permits(parts.parallelism)
         self._room = Signal()
+        self._started = Signal()
         self.delivering: set[str] = set()
 
     def attend(self, process_id: str, instance: ProcessInstance[Any, Any]) -> None:
         """Make sure that the commands of a process are delivered, by this manager or by another one."""
         if not instance.undelivered or instance.parked is not None or process_id in self.delivering:
             return
-        if instance.owner == self._parts.metadata[INSTANCE]:
+        if self._owns(instance):
             self._start(process_id, instance)
-            return
-        takeover = _Takeover(process_id, next(iter(instance.undelivered)))
-        if takeover not in self._agenda:
-            self._agenda.put(takeover, self._parts.wall_clock() + self._takeover_microseconds)
+        else:
+            self._takeovers.watch(process_id, instance)
 
     async def wait_for_room(self) -> None:
         """Wait until few enough processes wait for answers."""
@@ -116,25 +102,39 @@ class ProcessDeliveries:
             await self._room.wait()
 
     async def take_over(self) -> None:
-        """Deliver the commands that other managers did not finish, until cancelled."""
+        """Deliver the commands that other managers did not finish, until stopped or cancelled."""
+        await self._stop.unless_requested(self._takeovers.run)
+
+    async def show_life(self, renew_note: Callable[[], Awaitable[None]]) -> None:
+        """Renew this worker's note while a delivery is slow, until cancelled. Quick deliveries cause no write."""
         while True:
-            for takeover in await self._agenda.next_due(_TAKEOVERS_MAX):
-                instance = await self.current(takeover.process_id)
-                if instance is None:
-                    continue
-                if takeover.command_id not in instance.undelivered or instance.parked is not None:
-                    self.attend(takeover.process_id, instance)
-                elif takeover.process_id not in self.delivering:
-                    self._start(takeover.process_id, instance)
+            while not self.delivering:
+                await self._started.wait()
+            under_way = set(self.delivering)
+            await self._parts.clock.sleep(LOOK_SECONDS)
+            if not under_way.isdisjoint(self.delivering):
+                await renew_note()
+
+    def _owns(self, instance: ProcessInstance[Any, Any]) -> bool:
+        return instance.owner == self._parts.metadata[INSTANCE]
+
+    def _attend_again(self, process_id: str, instance: ProcessInstance[Any, Any]) -> None:
+        self.attend(process_id, instance)
+        self._settled(process_id, instance)
 
     def _start(self, process_id: str, instance: ProcessInstance[Any, Any]) -> None:
-        self.delivering.add(process_id)
-        self._tasks.start_soon(self._deliver_all, process_id, instance)
+        if process_id not in self.delivering:
+            self.delivering.add(process_id)
+            self._started.set()
+            self._tasks.start_soon(self._deliver_all, process_id, instance)
 
     async def _deliver_all(self, process_id: str, instance: ProcessInstance[Any, Any]) -> None:
         try:
             while instance.undelivered and instance.parked is None and not self._stop.requested:
                 await self._deliver(next(iter(instance.undelivered.values())), instance)
+                if not self._owns(instance):  # another worker has answered first, and delivers the next commands
+                    self._takeovers.watch(process_id, instance)
+                    break
         finally:
             self.delivering.discard(process_id)
             self._room.set()

@@ -130,7 +130,7 @@ class CommandParked:
 @event("calliope.process.command-retried")
 @dataclass(frozen=True, slots=True)
 class CommandRetried:
-    """A user asked to deliver a parked command again."""
+    """A command is delivered again: a user has retried it, or a worker has taken it over from a lost one."""
 
     command_id: str
 

@@ -1,7 +1,8 @@
 """`announced`: a worker notes in the journal that it runs a follower, so that tools can tell when none does.
 
-A note is a snapshot, so it wakes no reader and does not make the journal grow. Only tools read it: if it cannot be
-written, the follower continues. A `Turn` cannot serve here, because most followers need none.
+A note is a snapshot, so it wakes no reader and does not make the journal grow. If it cannot be written, the follower
+continues. A `Turn` cannot serve here, because most followers need none. Besides tools, the workers of a process manager
+read each other's notes, to tell a slow worker from a dead one (`processes/takeovers.py`).
 """
 
 import logging
@@ -12,10 +13,11 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 import anyio
 
+from calliope.domain.reacting.delivering import derived_id
 from calliope.domain.reacting.own_streams import name_and_key, reserved_name
 from calliope.domain.reacting.program import is_gone, this_program
 from calliope.errors import CalliopeError
@@ -55,28 +57,52 @@ class Worker:
 
 
 @asynccontextmanager
-async def announced(journal: Journal, kind: str, name: str) -> AsyncIterator[None]:
-    """Keep a note that this process runs a follower while the block runs. The block does not wait for the note."""
-    with single_error():
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(_keep_note, journal, kind, name)
-            yield
-            tasks.cancel_scope.cancel()
+async def announced(
+    journal: Journal, kind: str, name: str, instance: str | None = None
+) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+    """Keep a note that this process runs a follower while the block runs. The block does not wait for the note.
 
+    Args:
+        journal: the journal for the note.
+        kind: the kind of the follower.
+        name: its name.
+        instance: names this worker, so that `last_renewal` finds its note.
 
-async def _keep_note(journal: Journal, kind: str, name: str) -> None:
-    prefix = f"{reserved_name('worker', f'{kind}:{name}')}:"
-    note_id, worker = prefix + uuid4().hex, Worker(platform.node(), os.getpid(), this_program())
+    Yields:
+        A function that renews the note ahead of time.
+    """
+    note_id = _note_id(kind, name, instance or uuid4().hex)
+    worker = Worker(platform.node(), os.getpid(), this_program())
 
-    async def renew() -> None:
+    async def renew(*, deletes_ended: bool = False) -> None:
         try:
             await journal.snapshots.save_snapshot(note_id, worker, sequence_number=1)
-            for ended in [each async for each, living in _notes(journal, prefix) if living is None]:
-                await journal.snapshots.delete_snapshots(ended)
+            if deletes_ended:
+                for ended in [each async for each, living in _notes(journal, _prefix(kind, name)) if living is None]:
+                    await journal.snapshots.delete_snapshots(ended)
         except CalliopeError as error:  # the journal is read-only, full or away
             _logger.debug("%s %r cannot note that it runs: %s", kind, name, error)
 
-    await keep_renewed(renew, partial(journal.snapshots.delete_snapshots, note_id), RENEW_SECONDS)
+    leave = partial(journal.snapshots.delete_snapshots, note_id)
+    with single_error():
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(keep_renewed, partial(renew, deletes_ended=True), leave, RENEW_SECONDS)
+            yield renew
+            tasks.cancel_scope.cancel()
+
+
+async def last_renewal(journal: Journal, kind: str, name: str, instance: str) -> datetime | None:
+    """Return when a worker last renewed its note; None if it has no note, or if it is known to have ended."""
+    note = await journal.snapshots.load_snapshot(_note_id(kind, name, instance), Worker)
+    return None if note is None or is_gone(note.state.program) else note.timestamp
+
+
+def _prefix(kind: str, name: str) -> str:
+    return f"{reserved_name('worker', f'{kind}:{name}')}:"
+
+
+def _note_id(kind: str, name: str, instance: str) -> str:
+    return _prefix(kind, name) + UUID(derived_id(instance)).hex  # a user's name for an instance can have any length
 
 
 async def keep_renewed(

@@ -50,13 +50,13 @@ async def test_a_command_that_was_not_answered_is_delivered_by_the_next_run_unde
     assert world.desk.commands == [Ship("17")]
 
 
-async def test_commands_that_another_manager_left_are_delivered_after_a_while(world: World) -> None:
+async def test_takeover_seconds_also_takes_a_command_from_a_running_manager(world: World) -> None:
     async def hangs(stream_id: str, command: Any, /, *, command_id: str) -> None:
         await anyio.sleep_forever()
 
     async with world.manager(deliver=hangs, instance="other", stop_seconds=0.01).running():
         await world.happens(Paid("17"))
-        async with world.manager().running():
+        async with world.manager(takeover_seconds=2).running():
             await world.clock.advance(1)
             assert world.desk.commands == []
             await world.clock.advance(1)
@@ -183,7 +183,7 @@ async def test_a_command_delivered_by_two_managers_has_one_answer(world: World) 
 
     async with world.manager(deliver=slow, instance="slow").running():
         await world.happens(Paid("17"))
-        async with world.manager().running():
+        async with world.manager(takeover_seconds=2).running():
             await world.clock.advance(5)
             gate.set()
             await rest()

@@ -1,0 +1,182 @@
+"""`Takeovers`: decides when this worker delivers a command that another worker of the process manager has left.
+
+The *owner* of a process delivers its commands. The other workers notice a command that has no answer after
+`FIRST_LOOK_SECONDS`, and then watch the owner's worker note (`reacting/workers.py`), which the owner renews while a
+delivery is slow. The owner counts as lost
+
+* at once if it has no note, because it has stopped or runs a release up to 0.7.0, or if its program is known to have
+  ended;
+* otherwise when its note has stayed the same for `SILENT_LOOKS` looks. Counting looks compares no clocks of two hosts,
+  and does not count the time in which this worker itself was suspended or could not reach the journal.
+
+All workers notice the loss at about the same time, so each first tries to *claim* the process with a conditional write
+to its stream. The claim is a `CommandRetried`, because earlier releases cannot read a new type of event, and already
+take its writer for the new owner. It lacks the metadata `process`, so that no worker handles it as a user's retry.
+
+With `takeover_seconds`, a worker delivers each command that has waited so long, without a look or a claim.
+
+Invariant: of the workers that find one owner lost, exactly one becomes the next owner.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from typing import Any, Literal, NamedTuple
+
+from calliope.domain.processes.events import CommandRetried
+from calliope.domain.processes.instance import INSTANCE, ProcessInstance
+from calliope.domain.processes.parts import ProcessParts
+from calliope.domain.reacting.agenda import Agenda
+from calliope.domain.reacting.delivering import derived_id
+from calliope.domain.reacting.outages import is_journal_away
+from calliope.domain.reacting.workers import last_renewal
+from calliope.errors import ExpectedVersionError
+
+FIRST_LOOK_SECONDS = 2.0
+"""How long a command of another worker waits for its answer before this worker looks at the owner."""
+
+LOOK_SECONDS = 1
+"""How often the owner of a slow command renews its note, and how often the other workers read it."""
+
+SILENT_LOOKS = 5
+"""After so many looks that find the same note, its owner counts as lost."""
+
+LOOKS_PER_READ = 30
+"""While the owner lives, the stream of a process is read only at every so many looks, to end a needless watch."""
+
+_DUE_MAX = 256
+
+_Renewal = datetime | Literal["ended", "unknown"]
+"""What a look has found: when the owner last renewed its note, that it has ended, or nothing because of an outage."""
+
+
+class _Awaited(NamedTuple):
+    """The next command of a process, and the worker that should deliver it."""
+
+    process_id: str
+    command_id: str
+    owner: str
+
+
+@dataclass
+class _Watch:
+    """What the looks at the owner of one slow command have found."""
+
+    renewal: _Renewal
+    looks: int = 0
+    silent_looks: int = 0
+
+    def note(self, renewal: _Renewal) -> None:
+        self.looks += 1
+        self.silent_looks = self.silent_looks + 1 if renewal == self.renewal != "unknown" else 0
+        self.renewal = renewal
+
+    @property
+    def is_owner_lost(self) -> bool:
+        return self.renewal == "ended" or self.silent_looks >= SILENT_LOOKS
+
+
+class Takeovers:
+    """Watches the commands that other workers should deliver.
+
+    Args:
+        parts: the parts of the manager.
+        current: returns a process with everything that its stream holds now, or None if that cannot be read.
+        attend: gets a process whose next command or owner has changed, also by a claim of this worker.
+        deliver: gets a process whose next command has waited for `takeover_seconds`.
+    """
+
+    def __init__(
+        self,
+        parts: ProcessParts[Any, Any],
+        current: Callable[[str], Awaitable[ProcessInstance[Any, Any] | None]],
+        attend: Callable[[str, ProcessInstance[Any, Any]], None],
+        deliver: Callable[[str, ProcessInstance[Any, Any]], None],
+    ) -> None:
+        self._parts = parts
+        self._current = current
+        self._attend = attend
+        self._deliver = deliver
+        self._agenda = Agenda[_Awaited](parts.wall_clock, parts.clock)
+        self._watches: dict[_Awaited, _Watch] = {}
+        self._renewals: dict[str, _Renewal] = {}  # by owner; the commands that are due together share one read
+
+    def watch(self, process_id: str, instance: ProcessInstance[Any, Any]) -> None:
+        """Check later whether the next command of a process was answered."""
+        awaited = _awaited_in(process_id, instance)
+        if awaited is not None and awaited not in self._agenda:
+            seconds = self._parts.takeover_seconds or FIRST_LOOK_SECONDS
+            self._agenda.put(awaited, self._parts.wall_clock() + int(seconds * 1_000_000))
+
+    async def run(self) -> None:
+        """Check each watched command when it is due, until cancelled."""
+        while True:
+            due = await self._agenda.next_due(_DUE_MAX)
+            self._renewals.clear()
+            for awaited in due:
+                await self._check(awaited)
+
+    async def _check(self, awaited: _Awaited) -> None:
+        if (watch := self._watches.pop(awaited, None)) is not None:
+            watch.note(await self._renewal_of(awaited.owner))
+            if not watch.is_owner_lost and watch.looks % LOOKS_PER_READ:
+                self._look_again(awaited, watch)
+                return
+
+        instance = await self._current(awaited.process_id)
+        if instance is None:
+            return
+        if _awaited_in(awaited.process_id, instance) != awaited:  # the usual case: the owner has recorded the answer
+            self._attend(awaited.process_id, instance)
+            return
+        if self._parts.takeover_seconds is not None:
+            self._deliver(awaited.process_id, instance)
+            return
+
+        version = instance.sequence_number  # other tasks can apply records during the look
+        watch = watch or _Watch(await self._renewal_of(awaited.owner))
+        if not watch.is_owner_lost:
+            self._look_again(awaited, watch)
+            return
+        await self._parts.outages.through(partial(self._claim, instance, awaited.command_id, version))
+        if (instance := await self._current(awaited.process_id)) is None:
+            return
+        if _awaited_in(awaited.process_id, instance) == awaited:  # a new reaction was first: claim again later
+            self._look_again(awaited, watch)
+        else:
+            self._attend(awaited.process_id, instance)
+
+    def _look_again(self, awaited: _Awaited, watch: _Watch) -> None:
+        """Schedule the next look for a whole second, so that all slow commands are due together."""
+        period = LOOK_SECONDS * 1_000_000
+        self._watches[awaited] = watch
+        self._agenda.put(awaited, (self._parts.wall_clock() // period + 1) * period)
+
+    async def _renewal_of(self, owner: str) -> _Renewal:
+        if owner not in self._renewals:
+            try:
+                renewed = await last_renewal(self._parts.journal, "process", self._parts.name, owner)
+                self._renewals[owner] = renewed or "ended"
+            except Exception as error:
+                if not is_journal_away(error):
+                    raise
+                self._renewals[owner] = "unknown"  # the owner cannot renew its note either
+        return self._renewals[owner]
+
+    async def _claim(self, instance: ProcessInstance[Any, Any], command_id: str, version: int) -> None:
+        """Become the owner, unless the stream has changed since `version`."""
+        with suppress(ExpectedVersionError):
+            await instance.stream.persist(
+                CommandRetried(command_id),
+                expected_version=version,
+                event_id=derived_id(instance.stream.stream_id, version, "claimed"),
+                metadata={INSTANCE: self._parts.metadata[INSTANCE]},
+            )
+
+
+def _awaited_in(process_id: str, instance: ProcessInstance[Any, Any]) -> _Awaited | None:
+    if not instance.undelivered or instance.parked is not None:
+        return None
+    return _Awaited(process_id, next(iter(instance.undelivered)), instance.owner or "")

@@ -42,7 +42,13 @@ def finishing(node: Node, auctions: Auctions) -> Receptor[SiteFinished]:
     # The ids of its commands are made from its name. Under one name, the commands of all sites would count as one.
     name = f"finishing-{site}"
     return Receptor(
-        node.journal, name, react, events=SiteFinished, commands=Finish | DeclareWinner, deliver=auctions.execute
+        node.journal,
+        name,
+        react,
+        events=SiteFinished,
+        commands=Finish | DeclareWinner,
+        deliver=auctions.execute,
+        unique_ids=True,
     )
 
 
@@ -54,7 +60,7 @@ def announcing(node: Node, announce: Announce) -> Projection[Announce]:
     @projection.on(WinnerDeclared)
     async def declared(record: RecordedEvent[WinnerDeclared], announce: Announce) -> None:
         lot, bid = record.stream_id.removeprefix(PREFIX), record.data.bid
-        await announce(record.id, f"{bid.bidder} wins the {lot} for {bid.cents} cents")
+        await announce(record.unique_id, f"{bid.bidder} wins the {lot} for {bid.cents} cents")
 
     return projection
 

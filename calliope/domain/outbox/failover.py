@@ -7,7 +7,7 @@ the relay connects again, as after any outage.
 import math
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 
 import anyio
 
@@ -78,15 +78,23 @@ class FailoverWatch:
     async def _ask(self) -> tuple[Server | None, bool]:
         """Return the server of a new connection, and whether it is behind a pooler and runs a slow statement."""
         # Each driver has errors of its own. They all mean that no primary is known.
-        with suppress(Exception), closing(self._connect()) as probe:
-            with anyio.fail_after(CONNECT_SECONDS):
-                await probe.open()
-            with anyio.fail_after(takeover.PROBE_SECONDS):
-                found = await server_of(probe)
-            if not found.is_pooled:
-                return found, False
-            # A pooler serves its clients in turn. The silent statement may have begun only just before that answer.
-            await anyio.sleep(SLOW_SECONDS)
-            with anyio.fail_after(takeover.PROBE_SECONDS):
-                return found, bool(await probe.rows(_HAS_SLOW_STATEMENT, ()))
+        with suppress(Exception):
+            probe = self._connect()
+            try:
+                return await _ask_through(probe)
+            finally:
+                await probe.close()
         return None, False
+
+
+async def _ask_through(probe: PlainConnection) -> tuple[Server, bool]:
+    with anyio.fail_after(CONNECT_SECONDS):
+        await probe.open()
+    with anyio.fail_after(takeover.PROBE_SECONDS):
+        found = await server_of(probe)
+    if not found.is_pooled:
+        return found, False
+    # A pooler serves its clients in turn. The silent statement may have begun only just before that answer.
+    await anyio.sleep(SLOW_SECONDS)
+    with anyio.fail_after(takeover.PROBE_SECONDS):
+        return found, bool(await probe.rows(_HAS_SLOW_STATEMENT, ()))

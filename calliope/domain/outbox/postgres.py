@@ -13,6 +13,7 @@ from anyio import CapacityLimiter, to_thread
 from calliope.runtime.needs_asyncio import check_asyncio
 from calliope.stores.postgres.client.drivers import Route, end_connection
 from calliope.stores.postgres.client.lent import connect_like, connect_like_async, driver_of, is_instance
+from calliope.stores.postgres.client.loans import Loan, cancelled_once, joined, loan_of, may_be_reused
 from calliope.stores.postgres.client.takeover import WHICH_SERVER, Server, is_of_asyncpg
 
 ANSWER_SECONDS = 60.0
@@ -32,7 +33,9 @@ class BlockingConnection:
         self.driver: Any = None
         self._connect = connect
         self._in_use = threading.Lock()
+        self._loan: Loan | None = None
         self._is_closed = False
+        self._handing_over = threading.Lock()  # either `close` sees the connection, or `_open` sees that it is late
         self._thread = CapacityLimiter(1)  # calls that hang on a server may have taken all shared threads
 
     async def open(self) -> None:
@@ -44,12 +47,18 @@ class BlockingConnection:
         rows: list[Any] = await self._in_thread(partial(self._rows, statement, values))
         return rows
 
-    def close(self) -> None:
-        """Close the connection, without waiting for the server."""
-        if self._in_use.locked() and self.driver is not None:
-            end_connection(self.driver)  # the thread then fails, and closes it
-        self._is_closed = True
-        self._close_unless_in_use()
+    async def close(self) -> None:
+        """Close the connection, or give it back to its engine. A server that hangs delays this only for a moment."""
+        with self._handing_over:
+            self._is_closed, driver = True, self.driver
+        if driver is None:  # `_open` closes a connection that comes late
+            return
+        if self._in_use.locked() and not (self._loan is not None and may_be_reused(driver)):
+            end_connection(driver)  # the thread then fails, and closes it
+        if self._loan is not None:
+            await joined(self._loan.end_soon())
+        else:
+            self._close_unless_in_use()
 
     async def _in_thread(self, call: Callable[[], Any]) -> Any:
         return await to_thread.run_sync(self._use, call, abandon_on_cancel=True, limiter=self._thread)
@@ -57,9 +66,9 @@ class BlockingConnection:
     def _use(self, call: Callable[[], Any]) -> Any:
         try:
             with self._in_use:
-                return call()
+                return call() if self._loan is None else self._loan.run(call)
         finally:
-            if self._is_closed:
+            if self._is_closed and self._loan is None:
                 self._close_unless_in_use()
 
     def _close_unless_in_use(self) -> None:
@@ -71,10 +80,14 @@ class BlockingConnection:
                 self._in_use.release()
 
     def _open(self) -> None:
-        self.driver = self._connect()
-        self.driver.autocommit = True
-        if is_instance(self.driver, "psycopg", "Connection"):
-            self.driver.prepare_threshold = None  # there may be a pooler
+        driver = self._connect()
+        driver.autocommit = True
+        if is_instance(driver, "psycopg", "Connection"):
+            driver.prepare_threshold = None  # there may be a pooler
+        with self._handing_over:
+            self.driver, self._loan, is_late = driver, loan_of(driver), self._is_closed
+        if is_late and self._loan is not None:
+            self._loan.end()
 
     def _rows(self, statement: str, values: Sequence[object]) -> list[Any]:
         with self.driver.cursor() as cursor:
@@ -104,18 +117,26 @@ class AwaitedConnection:
     async def rows(self, statement: str, values: Sequence[object]) -> list[Any]:
         """Run a statement with `?` for each value, and return its rows."""
         if not is_of_asyncpg(self.driver):
-            cursor = await self.driver.execute(statement.replace("?", "%s"), values)
+            running = self.driver.execute(statement.replace("?", "%s"), values)
+            cursor = await (cancelled_once(running) if may_be_reused(self.driver) else running)
             return list(await cursor.fetchall()) if cursor.description else []
         numbers = count(1)
         numbered = re.sub(r"\?", lambda _: f"${next(numbers)}", statement)
-        return [tuple(row) for row in await self.driver.fetch(numbered, *values)]
+        try:
+            return [tuple(row) for row in await self.driver.fetch(numbered, *values)]
+        except anyio.get_cancelled_exc_class():
+            self.driver.terminate()  # asyncpg's `close` would wait for the server to cancel the statement
+            raise
 
-    def close(self) -> None:
-        """Close the connection, without waiting for the server."""
-        if is_of_asyncpg(self.driver):
-            self.driver.terminate()
-        elif self.driver is not None:
-            self.driver.pgconn.finish()
+    async def close(self) -> None:
+        """Close the connection, or give it back to its engine. A server that hangs delays this only for a moment."""
+        driver, self.driver = self.driver, None
+        if (loan := loan_of(driver)) is not None:
+            await loan.end_async()
+        elif is_of_asyncpg(driver):
+            driver.terminate()
+        elif driver is not None:
+            driver.pgconn.finish()
 
 
 PlainConnection = BlockingConnection | AwaitedConnection
@@ -158,14 +179,14 @@ class RelayConnection:
                         self._server = await server_of(connection)
                     return await connection.rows(statement, values)
             except BaseException:
-                self.close()
+                await self.close()
                 raise
 
-    def close(self) -> None:
-        """Close the connection, without waiting for the server."""
+    async def close(self) -> None:
+        """Close the connection, or give it back to its engine."""
         connection, self._connection, self._server = self._connection, None, None
         if connection is not None:
-            connection.close()
+            await connection.close()
 
 
 async def server_of(connection: PlainConnection) -> Server:

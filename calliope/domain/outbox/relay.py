@@ -13,8 +13,8 @@ rows too. So the journal has their events in this order.
 """
 
 import logging
-from collections.abc import Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, closing, contextmanager
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import partial
 
 import anyio
@@ -97,7 +97,7 @@ class Relay:
             Exception: a database is unavailable. Calling again is safe.
         """
         warn_of_test_case(self._name)
-        with self._table() as table:
+        async with self._table() as table:
             outbox_id = (await checked_state(table, self._journal)).outbox_id
             through = await table.last_id()
 
@@ -114,24 +114,24 @@ class Relay:
 
     async def parked(self) -> list[ParkedRow]:
         """Return the parked rows, oldest first; at most 1,000."""
-        with self._table() as table:
+        async with self._table() as table:
             await table.state_if_any()
             return await table.parked()
 
     async def retry(self, row: ParkedRow) -> None:
         """Let the relay try a parked row again, and the rows that wait for it. Do nothing if it is no longer parked."""
-        with self._table() as table:
+        async with self._table() as table:
             await table.retry(row)
 
     async def discard(self, row: ParkedRow) -> None:
         """Delete a parked row for ever, so that the later rows continue. Do nothing if it is no longer parked."""
-        with self._table() as table:
+        async with self._table() as table:
             await table.discard(row)
 
     async def _run(self, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
         outages = Outages(f"the relay of outbox {self._name}", self._clock.sleep)
         outbox_id, has_warned = None, False
-        with self._table() as table:
+        async with self._table() as table:
             while not stop.requested:
                 has_warned = has_warned or warn_of_test_case(self._name)
                 try:
@@ -238,7 +238,7 @@ class Relay:
     def _queued(self, outbox_id: str) -> AbstractAsyncContextManager[Turn]:
         return queued(self._journal, f"outbox {outbox_id}", self._clock)
 
-    @contextmanager
-    def _table(self) -> Iterator[Table]:
-        with closing(Database(self._connect)) as database:
+    @asynccontextmanager
+    async def _table(self) -> AsyncIterator[Table]:
+        async with aclosing(Database(self._connect)) as database:
             yield Table(database, self._name, is_strict=self._is_strict)

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Collection
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext
 from pathlib import Path
 
 import anyio
@@ -11,12 +11,13 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.domain.sqlite_files import is_journal_or_keys
 from calliope.domain.views.access.moments import for_one_query
+from calliope.domain.views.engines.borrowing import borrowed
 from calliope.domain.views.engines.cancellation import survive_cancellations
 from calliope.domain.views.engines.engine import named_file, options_of, sqlite_engine, sqlite_file_of, transaction
 from calliope.domain.views.engines.failover import watch_for_failovers
 from calliope.domain.views.engines.one_connection import warn_of_one_connection
 from calliope.domain.views.engines.postgres import is_postgres
-from calliope.domain.views.engines.postgres_engines import needs_postgres_engine, postgres_engine
+from calliope.domain.views.engines.postgres_engines import is_own, needs_postgres_engine, postgres_engine
 from calliope.domain.views.engines.postgres_pool import FILE_READERS, Kind, ReaderTurns, SharedPool, join_pool
 from calliope.domain.views.engines.sqlite_driver import is_shared_memory
 from calliope.domain.views.engines.sqlite_place import (
@@ -55,6 +56,7 @@ class ViewConnections:
         self._writing: AsyncEngine | None = None
         self._reading: AsyncEngine | None = None
         self._open_file: OpenFile | None = None
+        self._borrowing = ExitStack()
 
     @property
     def is_open(self) -> bool:
@@ -68,8 +70,6 @@ class ViewConnections:
             self._open_engine(_opened(self._engine))
         else:
             self._open_sqlite(path := self.sqlite.open(), mapped_tables)
-        for engine in (self._writing, self._reading):
-            survive_cancellations(_opened(engine))
         return path
 
     def watch_file(self, path: Path) -> None:
@@ -111,6 +111,7 @@ class ViewConnections:
             for engine in engines:
                 if engine is not None and self.sqlite is not None:
                     await engine.dispose()
+        self._borrowing.close()
         if self.sqlite is not None and self.is_open:  # a forked process leaves the files of its parent alone
             self.sqlite.close()
         note_closing(self)
@@ -123,8 +124,11 @@ class ViewConnections:
         if self._pooled is not None:
             self._turns = self._pool = join_pool(self, self._pooled, self._readers)
             self._engine = self._pool.engine
-        if self.on_postgres:
+        if is_own(engine):
             watch_for_failovers(_opened(self._engine), engine if self._pooled is None else self._pooled)
+            survive_cancellations(_opened(self._engine))
+        else:
+            self._borrowing.enter_context(borrowed(engine))
         self._writing = self._reading = self._engine
 
     def _open_sqlite(self, path: Path, mapped_tables: Collection[Table]) -> None:
@@ -135,6 +139,8 @@ class ViewConnections:
             allow_sending_together(self._writing)
         # In shared memory, a reader that waits within a transaction would keep a switch from ending.
         self._reading = sqlite_engine(path, begin=None if in_memory else "DEFERRED", max_overflow=-1, **self.options)
+        for engine in (self._writing, self._reading):
+            survive_cancellations(engine)
         self._turns = ReaderTurns(readers := max(self._readers, FILE_READERS))
         self._turns.join(self, readers)
 

@@ -14,6 +14,7 @@ import anyio
 from sqlalchemy import URL, AsyncAdaptedQueuePool, Connection, CursorResult, Engine, event
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
 
+from calliope.domain.views.engines.borrowing import restore_at_checkin
 from calliope.domain.views.engines.failover import borrow, watch_connection
 from calliope.domain.views.engines.one_connection import in_turn
 from calliope.domain.views.engines.sqlite_driver import connect
@@ -130,6 +131,7 @@ async def _transaction(connection: AsyncConnection, level: Any) -> AsyncIterator
     await _start(connection)
     try:
         if connection.dialect.name == "postgresql":
+            restore_at_checkin(connection)
             # Never the engine's level. Rows and offset must change together, which AUTOCOMMIT would prevent. A strict
             # level would reject the second of two processes that run the same projection, but it should only wait.
             await connection.execution_options(isolation_level=level)

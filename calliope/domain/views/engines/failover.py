@@ -24,8 +24,6 @@ from calliope.stores.postgres.client.takeover import WHICH_SERVER, Server
 _WATCH = "_calliope_failover_watch"
 """The attribute of a dialect that has its watch. All copies of an engine share the dialect."""
 
-_HAS_ASKED = "calliope_knows_server"
-
 _servers = WeakKeyDictionary[Any, Server]()
 """The server of each driver's connection that a view has used."""
 
@@ -62,15 +60,14 @@ async def watch_connection(connection: AsyncConnection) -> None:
     """Watch a view's connection until it is returned. At its first use, ask which server it reaches, and how."""
     started: Any = connection.sync_connection
     _lent_to_views.add(started.connection)
-    if connection.info.get(_HAS_ASKED):
-        return
     driver = started.connection.driver_connection
-    answer = await connection.exec_driver_sql(WHICH_SERVER, execution_options={"no_parameters": True})
-    server = _servers[driver] = Server.of(driver, answer.one())
+    if (server := _servers.get(driver)) is None:
+        answer = await connection.exec_driver_sql(WHICH_SERVER, execution_options={"no_parameters": True})
+        server = _servers[driver] = Server.of(driver, answer.one())
     if server.is_pooled and connection.dialect.driver == "psycopg":
         driver.prepare_threshold = None  # the pooler lends this session to other clients too
-    await connection.rollback()
-    connection.info[_HAS_ASKED] = True
+    if connection.in_transaction():  # that of the question
+        await connection.rollback()
 
 
 @contextmanager

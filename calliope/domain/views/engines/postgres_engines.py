@@ -10,20 +10,24 @@ import selectors
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from functools import cache, partial
 from typing import Any
-from weakref import WeakValueDictionary
+from weakref import WeakSet, WeakValueDictionary
 
 from anyio import CapacityLimiter, to_thread
 from sqlalchemy import AsyncAdaptedQueuePool, Connection, Engine, create_engine, event
+from sqlalchemy.exc import MissingGreenlet
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
+from sqlalchemy.pool import ConnectionPoolEntry
 from sqlalchemy.util import await_only
 
 from calliope.domain.views.engines.engine import options_of
 from calliope.domain.views.engines.together import allow_sending_together
 from calliope.stores.postgres.client.drivers import Route
-from calliope.stores.postgres.client.lent import connect_like, driver_of, is_of_django
+from calliope.stores.postgres.client.lent import connect_like, driver_of, give_back, is_of_django
+from calliope.stores.postgres.client.loans import ACTIVE, is_from_psycopg_pool, joined, loan_of, may_be_reused
 from calliope.stores.postgres.client.url import is_postgres_url
 
 TRUSTED_SECONDS = 1.0
@@ -35,11 +39,10 @@ _WAITING = (
 )
 """The methods of a dialect that can wait for the server."""
 
-_ACTIVE = 1
-"""libpq's status of a connection whose statement is running."""
-
 _turns = WeakValueDictionary[int, asyncio.Lock]()
 """A lock for each busy connection. Threads keep no order, and a statement after its rollback joins the next batch."""
+
+_own_dialects = WeakSet[Any]()
 
 
 class _Pool(AsyncAdaptedQueuePool):
@@ -69,9 +72,17 @@ def postgres_engine(database: Any, *, kept: int = 5) -> AsyncEngine:
     if engine.dialect.driver != "asyncpg":  # it does not show its socket
         _ping_only_in_doubt(engine.sync_engine)
     is_threaded = isinstance(engine.pool, _Pool)
+    if is_threaded:
+        event.listen(engine.sync_engine, "checkin", _keep_none_of_another_pool)
     if not is_threaded or engine.dialect.driver == "psycopg2":  # no pipeline may run in an abandoned thread
         allow_sending_together(engine)
+    _own_dialects.add(engine.dialect)
     return engine
+
+
+def is_own(engine: AsyncEngine) -> bool:
+    """Return whether an engine is from `postgres_engine`, or is a copy of such an engine."""
+    return engine.dialect in _own_dialects
 
 
 def _engine(database: Any, **options: Any) -> AsyncEngine:
@@ -133,15 +144,41 @@ def _threaded_engine(driver: str, connect: Callable[[], Any], **options: Any) ->
 
     engine = create_engine(
         f"postgresql+{driver}://",
-        creator=partial(_in_thread, connect_for_transactions),
+        creator=lambda: await_only(_connected(connect_for_transactions)),
         poolclass=_Pool,
         **options,
     )
     dialect: Any = engine.dialect
     for name in filter(partial(hasattr, dialect), _WAITING):
         setattr(dialect, name, partial(_in_thread, getattr(dialect, name)))
-    dialect.has_terminate, dialect.do_terminate = True, _terminate
+    dialect.has_terminate, dialect.do_terminate, dialect.do_close = True, _terminate, _close
     return AsyncEngine(engine)
+
+
+async def _connected(connect: Callable[[], Any]) -> Any:
+    """Connect in a worker thread. After a cancellation, give the connection back whenever it comes."""
+    handover = Future[Any]()
+
+    def hand_over() -> None:
+        connection = connect()
+        try:
+            handover.set_result(connection)
+        except InvalidStateError:
+            give_back(connection)
+
+    try:
+        await to_thread.run_sync(hand_over, abandon_on_cancel=True, limiter=CapacityLimiter(1))
+    except BaseException:
+        if not handover.cancel():
+            _terminate_soon(handover.result())
+        raise
+    return handover.result()
+
+
+def _keep_none_of_another_pool(connection: object, entry: ConnectionPoolEntry) -> None:
+    """Give an idle connection back to the application's `psycopg_pool`, which could run dry if a view kept it."""
+    if is_from_psycopg_pool(connection):
+        entry.close()
 
 
 @cache
@@ -159,9 +196,10 @@ def _in_thread(function: Callable[..., Any], *arguments: Any, **named: Any) -> A
         asyncio.get_running_loop()
     except RuntimeError:  # one of these methods calls another
         return call()
-    target = arguments[0] if arguments else call  # the pool's proxy, a cursor or a connection; none while connecting
+    target = arguments[0]  # the pool's proxy, a cursor or a connection
     connection = getattr(target, "dbapi_connection", None) or getattr(target, "connection", target)
-    return await_only(_in_turn(connection, call))
+    loan = loan_of(connection)
+    return await_only(_in_turn(connection, call if loan is None else partial(loan.run, call)))
 
 
 async def _in_turn(connection: object, call: Callable[[], Any]) -> Any:
@@ -170,17 +208,38 @@ async def _in_turn(connection: object, call: Callable[[], Any]) -> Any:
         return await to_thread.run_sync(call, abandon_on_cancel=True, limiter=CapacityLimiter(1))
 
 
+def _close(connection: Any) -> None:
+    if (loan := loan_of(connection)) is None:
+        connection.close()
+        return
+    ending = loan.end_soon()
+    with suppress(MissingGreenlet):  # the garbage collector cannot wait
+        await_only(joined(ending))
+
+
 def _terminate(connection: Any) -> None:
-    """End a connection whose statement may still run in an abandoned thread. Do not wait for the server."""
+    """End a connection whose statement may still run in an abandoned thread. Wait only if a pool expects it back."""
+    is_expected = loan_of(connection) is not None and may_be_reused(connection)
+    ending = _terminate_soon(connection)
+    if is_expected:
+        with suppress(MissingGreenlet):
+            await_only(joined(ending))
+
+
+def _terminate_soon(connection: Any) -> threading.Thread:
+    loan = loan_of(connection)
 
     def cancel() -> None:
         # psycopg2 keeps Python's global lock while it cancels, so an idle connection to a silent server must not.
-        if connection.info.transaction_status == _ACTIVE:
+        if connection.info.transaction_status == ACTIVE:
             connection.cancel()
 
     def end() -> None:
-        for step in (cancel, connection.rollback, connection.close):  # `rollback` waits for that thread
+        # Both `rollback` and the end of a loan wait for the abandoned thread.
+        for step in (cancel, connection.rollback, connection.close) if loan is None else (cancel, loan.end):
             with suppress(Exception):
                 step()
 
-    threading.Thread(target=end, name="calliope-view-closing", daemon=True).start()
+    thread = threading.Thread(target=end, name="calliope-view-closing", daemon=True)
+    thread.start()
+    return thread

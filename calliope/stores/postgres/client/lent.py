@@ -1,12 +1,14 @@
 """Opens a connection as the application does: with its driver, its options, its role and its hooks.
 
-The connection then belongs to the caller alone, and no pool counts it. Neither SQLAlchemy nor Django is imported here.
+The connection then belongs to the caller alone. One from an engine is a `Loan`, which the caller must end in place of
+closing the connection. Neither SQLAlchemy nor Django is imported here.
 """
 
 from importlib import import_module
 from typing import Any
 
 from calliope.stores.postgres.client.drivers import checked_driver
+from calliope.stores.postgres.client.loans import Loan, loan_of, set_encoding
 from calliope.stores.postgres.client.url import with_defaults
 
 _JSONB, _TIMESTAMPTZ = 3802, 1184
@@ -33,44 +35,33 @@ def driver_of(database: Any) -> str:
 
 def connect_like(database: Any) -> Any:
     """Return a new connection of psycopg 3 or psycopg2 for a synchronous engine or a connection of Django."""
-    connection = _connect_like_django(database) if is_of_django(database) else _detached(database)
+    connection = _connect_like_django(database) if is_of_django(database) else Loan(database).driver
     try:
         connection.autocommit = True
-        if driver_of(database) == "psycopg2":
-            connection.set_client_encoding("UTF8")
-        else:
+        if driver_of(database) == "psycopg":
             connection.prepare_threshold = None  # there may be a pooler
-            connection.execute("SET client_encoding TO 'UTF8'")
+        set_encoding(connection, "UTF8")
     except BaseException:
-        connection.close()
+        give_back(connection)
         raise
     return connection
 
 
 async def connect_like_async(engine: Any) -> Any:
     """Return a new connection of psycopg 3 or asyncpg for an `AsyncEngine`."""
-    connection = await import_module("sqlalchemy.util").greenlet_spawn(_detached, engine.sync_engine)
+    loan = await import_module("sqlalchemy.util").greenlet_spawn(Loan, engine.sync_engine)
     if engine.dialect.driver == "psycopg":
-        connection.prepare_threshold = None
-        await connection.set_autocommit(True)
-    return connection
+        loan.driver.prepare_threshold = None
+        await loan.driver.set_autocommit(True)  # this never waits, so no cancellation can lose the loan
+    return loan.driver
 
 
-def _detached(engine: Any) -> Any:
-    """Take a new connection of the driver out of a copy of an engine's pool.
-
-    The pool itself may lend an idle connection to a primary that hangs, or one with the application's open transaction.
-    """
-    connection = import_module("sqlalchemy").Connection(engine, engine.pool.recreate().connect())
-    pooled = connection.connection
-    driver = pooled.driver_connection
-    try:
-        pooled.commit()  # what a listener has set
-    except BaseException:
-        connection.invalidate()
-        raise
-    pooled.detach()
-    return driver
+def give_back(connection: Any) -> None:
+    """End the loan of a synchronous connection, which may block; close one that is not from an engine."""
+    if (loan := loan_of(connection)) is not None:
+        loan.end()
+    else:
+        connection.close()
 
 
 def _connect_like_django(connection: Any) -> Any:
@@ -84,13 +75,17 @@ def _connect_like_django(connection: Any) -> Any:
     given = {**options, "host": settings["HOST"] or options.get("host", "")}
     defaults = {name: value for name, value in with_defaults(given, writable=True).items() if name not in given}
     settings.update(OPTIONS={**defaults, **options}, AUTOCOMMIT=True)
+    of_thread = import_module("django.db").connections
+    were_open = [each for each in of_thread.all(initialized_only=True) if each.connection is not None]
     try:
         own.connect()
     except BaseException:
         own.close()
         raise
     finally:
-        import_module("django.db").connections.close_all()  # a receiver may have opened one for this worker thread
+        for each in of_thread.all(initialized_only=True):
+            if each not in were_open:  # a receiver has opened it for this worker thread
+                each.close()
     _restore_types(own.connection, own.Database)
     return own.connection
 

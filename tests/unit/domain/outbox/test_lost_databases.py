@@ -6,7 +6,7 @@ import sqlite3
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing, suppress
 from pathlib import Path
 from random import Random
 
@@ -46,7 +46,7 @@ def database_with(path: Path, number: int, mode: str = "DELETE") -> Path:
 
 async def test_a_relay_reports_a_replaced_file_and_then_uses_the_new_one(tmp_path):
     path = database_with(tmp_path / "shop.db", 1)
-    with closing(Database(connector(path))) as database:
+    async with aclosing(Database(connector(path))) as database:
         assert await database.execute("SELECT n FROM t") == [(1,)]
         database_with(tmp_path / "new.db", 2).replace(path)
         with pytest.raises(StorageError, match=r"shop\.db was replaced"):
@@ -56,7 +56,7 @@ async def test_a_relay_reports_a_replaced_file_and_then_uses_the_new_one(tmp_pat
 
 async def test_a_relay_does_not_apply_the_old_log_to_a_replacement(tmp_path):
     path = database_with(tmp_path / "shop.db", 1, "WAL")
-    with closing(Database(connector(path))) as database:
+    async with aclosing(Database(connector(path))) as database:
         await database.execute("UPDATE t SET n = 3")
         database_with(tmp_path / "new.db", 2, "WAL").replace(path)
         for _ in range(2):

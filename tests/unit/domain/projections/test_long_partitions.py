@@ -218,6 +218,25 @@ async def test_a_failing_event_parks_at_its_own_position_after_a_few_replays(sit
     assert numbers.calls["x"] <= 6 * len(AGREED)
 
 
+async def test_an_early_replay_does_not_wait_in_an_outage_that_an_earlier_event_would_end(sites, journal):
+    await heal(sites, between=mails_to(journal))
+    refusals = Counter[int]()
+
+    def needs_earlier_mails(record: RecordedEvent[Noted]) -> None:
+        number = record.data.number
+        if record.stream_id == "x" and number % 2 and numbers.calls["mails"] < number // 2:
+            refusals[number] += 1
+            assert refusals[number] == 1, "the event was tried again before it was due"
+            raise LookupError
+
+    numbers = Numbers(journal, at_least_once(journal), is_outage=lambda error: isinstance(error, LookupError))
+    numbers.before_handling = needs_earlier_mails
+    await numbers.projection.catch_up()
+
+    assert await numbers.of("x") == AGREED
+    assert set(refusals.values()) == {1}
+
+
 @pytest.mark.parametrize("failing", [0, 31])
 async def test_a_large_batch_finds_its_failing_event_after_a_few_replays(sites, journal, tmp_path, failing):
     positions = await heal(sites)

@@ -11,9 +11,15 @@ their answers can be incomplete, for three reasons:
 So a message that was found is reliable, but an end is not. Before anything is accepted as the end of a stream or of a
 subject, its leader is asked for that end. If the leader counts a message that it cannot deliver, the message is
 damaged, and this raises an error.
+
+A stream with one copy needs fewer of these questions, because only its leader can answer. But in a cluster an operator
+can add copies at any time. So there the leader's word that it has the only copy holds only for `ONLY_COPY_SECONDS`.
 """
 
+import asyncio
 import json
+import math
+import time
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -23,7 +29,7 @@ from nats.aio.msg import Msg
 
 from calliope.errors import CorruptJournalError, StorageError
 from calliope.stores.nats.client.connection import NatsConnection
-from calliope.stores.nats.client.errors import MESSAGE_NOT_FOUND, ServerError, refusal
+from calliope.stores.nats.client.errors import MESSAGE_NOT_FOUND, NO_LEADER, ServerError, refusal
 from calliope.stores.nats.message import Message
 from calliope.stores.nats.stream_info import StreamInfo, asked_of_jetstream, stream_info, stream_info_reaching
 from calliope.stores.retry import Pauses
@@ -44,6 +50,10 @@ may have answered first."""
 
 FROM_LEADER_MAX = 64
 """How many messages to request from the leader, one by one, after an answer from a mirror."""
+
+ONLY_COPY_SECONDS = 0.5
+"""How long after a question the answer holds that a stream has one copy. A new copy answers no direct get in its first
+two seconds. Only then does it check whether it has caught up (`monitorStream` in nats-server)."""
 
 __getattr__ = names_moved("calliope.stores.nats.log", "calliope.stores.nats.stream_info")
 
@@ -130,15 +140,32 @@ class NatsLog:
         self.confirm: Callable[[], Awaitable[None]] = _nothing_to_confirm
         self._get = f"$JS.API.STREAM.MSG.GET.{stream}"
         self._direct_get = f"$JS.API.DIRECT.GET.{stream}"
+        self._is_only_copy_until = -math.inf
+        self._has_had_copies = False  # a copy that was removed may not know that yet
+        self._counting_copies = asyncio.Lock()
 
     @property
     def is_replicated(self) -> bool:
-        """Whether several servers may have a copy. In a cluster, an operator can add copies at any time."""
-        return self.connection.is_to_cluster
+        """Whether a server other than the leader may answer now, for all that is known without a request."""
+        return self.connection.is_to_cluster and time.monotonic() >= self._is_only_copy_until
+
+    async def may_have_copies(self) -> bool:
+        """Return `is_replicated`, but first ask the leader if its last word is too old. A crowd asks once."""
+        if self.is_replicated and not self._has_had_copies:
+            called_at = time.monotonic()
+            async with self._counting_copies:
+                # On a slow link each answer comes too late, and callers must not queue for one after the other.
+                if self._is_only_copy_until <= called_at and not self._has_had_copies:
+                    await self.info()
+        return self.is_replicated
 
     async def info(self, subject: str | None = None) -> StreamInfo:
         """Return what the leader reports about the stream, and about the subjects that match a filter."""
-        return await stream_info(self.connection, self.stream, subject)
+        asked_at = time.monotonic()
+        info = await stream_info(self.connection, self.stream, subject)
+        self._has_had_copies |= info.config.num_replicas > 1 or bool(info.cluster.replicas)  # also while it is moved
+        self._is_only_copy_until = -math.inf if self._has_had_copies else asked_at + ONLY_COPY_SECONDS
+        return info
 
     async def info_reaching(self, sequence: int) -> StreamInfo:
         """Return what `info` does. Use this to decide whether the messages up to a sequence number were lost."""
@@ -166,7 +193,7 @@ class NatsLog:
         """
         await self.confirm()
         question = {"last_by_subj": subject}
-        raw = await (self._of_leader if self.is_replicated else self._direct)(question)
+        raw = await self._current(question)
         for _ in range(ATTEMPTS):
             if raw is not None or not await self._holds(subject):
                 return raw
@@ -187,7 +214,7 @@ class NatsLog:
             CorruptJournalError: there are such messages, but the server can read none of them.
         """
         question = {"seq": max(sequence, 1), "next_by_subj": subject}
-        raw = await (self._of_leader if self.is_replicated else self._direct)(question)
+        raw = await self._current(question)
         for _ in range(ATTEMPTS):
             if raw is not None or not await self._goes_on(subject, sequence):
                 return raw
@@ -216,6 +243,8 @@ class NatsLog:
             CorruptJournalError: the first message is damaged, or the stream has lost messages.
         """
         found: list[Raw] = []
+        if sequence <= 1:
+            await self.may_have_copies()  # with one copy, the first answer can show the end
         begin, from_leader = max(sequence, 1), 0
         while len(found) < limit and from_leader < FROM_LEADER_MAX:
             answer = _Answer() if from_leader else await self._read(subject, begin, limit - len(found))
@@ -283,10 +312,16 @@ class NatsLog:
         last = await self.last(subject)
         return last is not None and last.sequence >= sequence
 
-    async def _direct(self, question: dict[str, Any]) -> Raw | None:
-        """Return the message that a direct get finds, or None if a mirror answers."""
-        answer = await self.connection.ask((self._direct_get, json.dumps(question).encode(), None))
-        return self._raw(answer) if self._is_own(answer) else None
+    async def _current(self, question: dict[str, Any]) -> Raw | None:
+        """Return the message that the leader finds, or None if a mirror answers. A direct get costs the server less."""
+        if not self.is_replicated:
+            answer = await self._direct(question)
+            if not self.is_replicated:  # otherwise the answer has taken so long that a new copy may have given it
+                return self._raw(answer) if self._is_own(answer) else None
+        return await self._of_leader(question)
+
+    async def _direct(self, question: dict[str, Any]) -> Msg:
+        return await self.connection.ask((self._direct_get, json.dumps(question).encode(), None))
 
     async def _of_leader(self, question: dict[str, Any]) -> Raw | None:
         """Return the message that the stream's leader finds."""
@@ -299,6 +334,12 @@ class NatsLog:
             error = got.error or ServerError()
             if error.err_code == MESSAGE_NOT_FOUND:
                 return None
+            # That request needs a leader of the whole cluster. A direct get needs only the server with the stream.
+            if error.err_code == NO_LEADER and not await self.may_have_copies():
+                answer = await self._direct(question)
+                is_missing = _header(answer, "Status") == "404"
+                if (self._is_own(answer) or is_missing) and not self.is_replicated:
+                    return None if is_missing else self._raw(answer)
             if not error.may_be_asked_again or pauses.over:
                 raise refusal(error, self.connection.address.shown, doing="to read")
             await self.connection.pause_for_leader(pauses)

@@ -164,7 +164,7 @@ class NatsReader:
         """Return the rows of a stream after an event number, up to the first damage, and whether these are all."""
         rows: list[Row] = []
         (begin, last), left = place, 1
-        if self._log.is_replicated and self._log.has_removals:
+        if self._log.has_removals and await self._log.may_have_copies():
             # A server that is behind may still have the messages of a deleted stream with this id.
             first = await self._log.next(subject, begin)
             begin, left = (begin, 0) if first is None else (first.sequence, 1)

@@ -429,7 +429,7 @@ class _StreamLane:
             return False
         if await self._writer.log.removed.include(end.sequence):
             return True
-        return not self._writer.log.is_replicated or pauses.passed > BEHIND_SECONDS
+        return not await self._writer.log.may_have_copies() or pauses.passed > BEHIND_SECONDS
 
     def _take(self, composition: Composition, chosen: list[Pending], sequence: int) -> None:
         arrivals = self._writer.arrivals

@@ -152,7 +152,7 @@ class NatsNotes:
         while True:
             raw = await self.stream.last(subject)
             note = VersionsNote(0, 0, {}) if raw is None else decoded_note(subject, raw.data, _decode_versions)
-            if not self.stream.is_replicated:
+            if not await self.stream.may_have_copies():
                 return note
             sequence = await self._publisher.publish(
                 [(subject, encoded_note(note))], raw.sequence if raw else 0, pauses

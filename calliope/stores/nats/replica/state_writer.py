@@ -111,7 +111,7 @@ class StateWriter:
         found = await together([self._before(commit, state) for state in states])
         ready = [(state, before) for state, before in zip(states, found, strict=True) if before is not None]
         creates = any(before.is_absent and not state.is_absent for state, before in ready)
-        if creates and (await self._last_deletion(confirm=self._notes.is_replicated)).commit > commit:
+        if creates and (await self._last_deletion(confirm=await self._notes.may_have_copies())).commit > commit:
             ready = [(StoredState.absent(state.key) if before.is_absent else state, before) for state, before in ready]
         stored = await together([self._replaced(commit, state, before) for state, before in ready])
         done = {state.key: after for (state, _), after in zip(ready, stored, strict=True) if after is not None}
@@ -134,8 +134,8 @@ class StateWriter:
             return _Stored(raw.sequence, note.commit, note.parts, note.is_absent)
         if not state.is_absent:
             return None
-        # In a cluster the answer may be outdated, so only a write shows that there is nothing to delete.
-        return _Stored(0, 0 if self._notes.is_replicated else commit)
+        # With several copies the answer may be outdated, so only a write shows that there is nothing to delete.
+        return _Stored(0, 0 if await self._notes.may_have_copies() else commit)
 
     async def _replaced(self, commit: int, state: StoredState, before: _Stored) -> _Stored | None:
         """Replace a note if it is of an earlier commit; return the key's note, or None if `before` is outdated."""

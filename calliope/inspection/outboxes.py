@@ -4,7 +4,7 @@ The journal only counts their batches. Their rows are in the application's datab
 """
 
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from datetime import datetime
 
@@ -65,13 +65,14 @@ async def outboxes_of(journal: Journal, places: Sequence[tuple[object, str]] = (
 async def _in_database(place: object, name: str) -> KnownOutbox:
     outbox = KnownOutbox(table=name)
     try:
-        with closing(Database(connector(place))) as database, anyio.fail_after(READ_SECONDS_MAX):
-            table = Table(database, checked_table(name))
-            if (state := await table.state_if_any()) is not None:
-                outbox.outbox_id = state.outbox_id
-            counts = await database.execute(f"SELECT count(*) - count(error), count(error) FROM {name}")
-            outbox.waiting, outbox.parked_count = counts[0]
-            outbox.parked = (await table.parked())[:PARKED_ROWS_MAX]
+        async with aclosing(Database(connector(place))) as database:
+            with anyio.fail_after(READ_SECONDS_MAX):
+                table = Table(database, checked_table(name))
+                if (state := await table.state_if_any()) is not None:
+                    outbox.outbox_id = state.outbox_id
+                counts = await database.execute(f"SELECT count(*) - count(error), count(error) FROM {name}")
+                outbox.waiting, outbox.parked_count = counts[0]
+                outbox.parked = (await table.parked())[:PARKED_ROWS_MAX]
     except Exception as error:  # each driver has errors of its own
         outbox.error = without_passwords(str(error) or type(error).__name__)
     return outbox

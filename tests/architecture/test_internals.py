@@ -44,6 +44,7 @@ HARMLESS_SETTERS = {
     "calliope.event",
     "calliope.events.tag_recipe",
     "calliope.personal.marks",
+    "calliope.stores.postgres.client.loans",
     "calliope.stores.sqlite.files.emptying",
 }
 """These only name `setattr`, or set attributes on plain objects or on a class that the user has decorated."""

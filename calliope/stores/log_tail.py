@@ -62,7 +62,7 @@ class LogTail:
             self._positions.append(place)
             self._entries.append(entry)
             self._byte_count += len(entry.body)
-        self.position = entries[-1][0]
+        self.position, _ = entries[-1]
         if self._byte_count > LOG_TAIL_BYTES_MAX:
             self._forget_oldest()
         self._wake()

@@ -121,19 +121,23 @@ class Claims:
         if minted is not None:
             return minted
         found = await self._note(self._subjects.of_event_id(stream_id, event_id), stream_id, event_id)
-        return None if found is None else (await self._records(found[1]))[0]
+        if found is None:
+            return None
+        _, note = found
+        records, _ = await self._records(note)
+        return records
 
     async def forget(self, message: Message, kind: StreamKind = "plain") -> None:
         """Delete the notes on the event ids in a message that is about to be removed."""
         stream_id = message.body.stream_id
-        for event_id in [decode_attributes(row[3]).event_id for row in message.body.rows if row[3]]:
+        for event_id in [decode_attributes(row.attributes).event_id for row in message.body.rows if row.attributes]:
             if event_id is not None and kind == "replicated":
                 await self._replica_notes.forget_event_id(stream_id, event_id, message.body.last)
             elif event_id is not None:
                 subject = self._subjects.of_event_id(stream_id, event_id)
-                found = await self._note(subject, stream_id, event_id)
-                if found is not None and found[1].follows < message.sequence:  # otherwise a newer event has the id
-                    await self._notes.purge(subject, before=found[0] + 1, doing="to forget an event id")
+                note_sequence, note = await self._note(subject, stream_id, event_id) or (0, None)
+                if note is not None and note.follows < message.sequence:  # otherwise a newer event has the id
+                    await self._notes.purge(subject, before=note_sequence + 1, doing="to forget an event id")
 
     async def _note(self, subject: str, stream_id: str, event_id: str) -> tuple[int, _Note] | None:
         raw = await self._notes.last(subject)

@@ -11,6 +11,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import datetime
 
+import msgspec
+
 from calliope.errors import CorruptRecordError
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.log import Raw
@@ -21,13 +23,20 @@ from calliope.stores.record import StoredRecord, StreamKind
 MESSAGES_MAX = 65_536
 """The maximum number of messages after the last note whose content is remembered."""
 
-Content = tuple[str, int, int, StreamKind]
-"""Stream id, sequence number, timestamp and kind of a message's first event. Together they identify the message."""
+
+class Content(msgspec.Struct, frozen=True, gc=False):
+    """The facts about a message's first event that together identify the message."""
+
+    stream_id: str
+    sequence_number: int
+    timestamp: int
+    kind: StreamKind
 
 
 def content_of(records: list[StoredRecord]) -> Content:
     """Return what distinguishes a message from another one with the same number."""
-    return records[0].stream_id, records[0].sequence_number, records[0].timestamp, records[0].kind
+    first = records[0]
+    return Content(first.stream_id, first.sequence_number, first.timestamp, first.kind)
 
 
 def moment(time: str) -> tuple[datetime, int]:
@@ -121,7 +130,7 @@ class NatsHistory:
         for index in reversed(range(place)):
             if not await self._is_unchanged(known[index]):
                 place = index
-            elif self._since[known[index]][3] == "plain":
+            elif self._since[known[index]].kind == "plain":
                 break
         if place == len(known):
             return last

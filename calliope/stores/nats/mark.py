@@ -124,6 +124,7 @@ class NatsMark:
         self._thread = thread
         self._connection = connection
         self._logs = logs
+        self._events, self._replica_log = logs
         self._notes = notes
         self._subjects = subjects
         self._checking = asyncio.Lock()
@@ -154,7 +155,7 @@ class NatsMark:
 
     async def check_snapshots(self) -> None:
         """Raise `CorruptJournalError` if snapshots may include lost events."""
-        await self._logs[0].confirm()
+        await self._events.confirm()
         if self._has_accepted_loss and await self._has_outdated_notes():
             raise CorruptJournalError(self._outdated_snapshots())
 
@@ -207,7 +208,7 @@ class NatsMark:
         """Return the loss of each stream with a loss, whether only the witness shows one, and the note if none does."""
         noted = await self._noted(self._subjects.mark)
         losses = {log.stream: loss for log in self._logs if (loss := await self._loss(log, noted)) is not None}
-        self.noted_commits = place.sequence if (place := noted.get(self._logs[1].stream)) else None
+        self.noted_commits = place.sequence if (place := noted.get(self._replica_log.stream)) else None
         is_witnessed = any(await self._witnessed())
         if not (losses or is_witnessed):
             return losses, False, noted
@@ -216,7 +217,7 @@ class NatsMark:
         return losses, is_witnessed and not losses, None
 
     async def _warn_of_late_losses(self, noted: dict[str, Place]) -> None:
-        events = self._logs[0]
+        events = self._events
         place, state = noted.get(events.stream, Place()), (info := await events.info()).state
         is_never_noted = not noted and info.config.deny_purge  # only a format without marks has that setting
         if state.last_seq <= place.sequence or is_never_noted:
@@ -233,7 +234,7 @@ class NatsMark:
         if is_old or lacks_notes:
             _logger.warning(_LOST_NOTES, self._connection.address.shown, self._notes.stream, times[0])
         if lacks_commits:
-            _logger.error(_LOST_COMMITS, self._connection.address.shown, self._logs[1].stream, times[0])
+            _logger.error(_LOST_COMMITS, self._connection.address.shown, self._replica_log.stream, times[0])
 
     async def _witnessed(self) -> list[bool]:
         """Return for each stream whether the witness shows a loss."""
@@ -281,7 +282,7 @@ class NatsMark:
             return
         noted = await self._noted(self._subjects.mark)
         # Only a writer of the witness does that.
-        is_older = noted.get(self._logs[1].stream, Place()).sequence < deleted
+        is_older = noted.get(self._replica_log.stream, Place()).sequence < deleted
         if is_older and not self._has_warned and noted == await self._noted(self._subjects.witness):
             self._has_warned = True
             _logger.error(_LOST_STATES, self._connection.address.shown, self._notes.stream)

@@ -25,7 +25,7 @@ import msgspec
 from calliope.errors import CorruptRecordError
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import NO_ATTRIBUTES, StoredRecord, StoredType, encode_attributes
-from calliope.stores.rows.event_rows import Row, RowReader, RowReaders, rows_of
+from calliope.stores.rows.event_rows import KnownType, Row, RowReader, RowReaders, rows_of
 from calliope.stores.rows.placing import placed
 
 MESSAGE_EVENTS_MAX = 4_096
@@ -42,10 +42,19 @@ WRITING_BYTES = 12
 
 _NOTED, _COPIED = b"n", b"c"
 
-MessageRow = tuple[int, int | list[int], int, bytes, bytes, bool]
-
 _ROW_OVERHEAD_BYTES = 40
 """More than msgpack adds to a row."""
+
+
+class MessageRow(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unknown_fields=True):
+    """A request in a message, or a part of one; see the head of this module."""
+
+    event_count: int
+    type_indexes: int | list[int]
+    timestamp: int
+    attributes: bytes
+    payloads: bytes
+    continues: bool
 
 
 class Body(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -61,7 +70,7 @@ class Body(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def event_count(self) -> int:
         """The number of events in the message."""
-        return sum([row[0] for row in self.rows])
+        return sum([row.event_count for row in self.rows])
 
     @property
     def last(self) -> int:
@@ -122,7 +131,7 @@ class Composition:
     def add(self, request: AppendRequest) -> bool:
         """Add a request if it fits, and return whether it did. The first request always fits, whatever its size."""
         rows = self._rows(request)
-        size = sum([len(row[3]) + len(row[4]) + _ROW_OVERHEAD_BYTES for row in rows])
+        size = sum([len(row.attributes) + len(row.payloads) + _ROW_OVERHEAD_BYTES for row in rows])
         if self.requests and not self._has_room(len(request.events), size):
             return False
         if self._has_room(len(request.events), size):
@@ -138,7 +147,7 @@ class Composition:
     def add_stored(self, request: AppendRequest, *, continues: bool) -> None:
         """Add events that another journal has in this message. `continues`: their request began in the previous one."""
         first, *others = self._rows(request)
-        self._messages[-1] += [(*first[:5], continues), *others]
+        self._messages[-1] += [msgspec.structs.replace(first, continues=continues), *others]
 
     @property
     def is_one_message(self) -> bool:
@@ -170,7 +179,7 @@ class Composition:
         (request,) = self.requests
         stored, before = [], 0
         for sequence, rows in enumerate(self._messages, last_sequence - len(self._messages) + 1):
-            count = sum([row[0] for row in rows])
+            count = sum([row.event_count for row in rows])
             part = msgspec.structs.replace(request, events=request.events[before : before + count])
             stored.append((sequence, placed(part, position_of(sequence) - 1, self._first + before - 1)))
             before += count
@@ -178,7 +187,7 @@ class Composition:
 
     def _sign_of_ids(self) -> bytes:
         """Only the id of a request gets a note. Without requests, the events are those of `add_stored`."""
-        if not any(row[3] for rows in self._messages for row in rows):
+        if not any(row.attributes for rows in self._messages for row in rows):
             return b""
         ids = {event.attributes.event_id for each in self.requests for event in each.events} - {None}
         if not self.requests or not ids <= {each.event_id for each in self.requests}:
@@ -196,25 +205,29 @@ class Composition:
         if len(request.events) == 1:
             (event,) = request.events
             attributes = b"" if event.attributes is NO_ATTRIBUTES else encode_attributes(event.attributes)
-            return [(1, self._known(event.type)[0], request.timestamp, attributes, event.payload, False)]
-        rows = [row for row, _ in rows_of(placed(request, 0, 0), 0, self._known)]
-        return [
-            (count, kind if isinstance(kind, int) else _decode_numbers(kind), timestamp, attributes, payload, index > 0)
-            for index, (_, _, _, count, kind, timestamp, attributes, payload, _) in enumerate(rows)
-        ]
+            type_index, _ = self._known(event.type)
+            return [MessageRow(1, type_index, request.timestamp, attributes, event.payload, continues=False)]
+        rows: list[MessageRow] = []
+        for row, _tags in rows_of(placed(request, 0, 0), 0, self._known):
+            _stream, _position, _number, count, kind, timestamp, attributes, payloads, _checksum = row
+            type_indexes = kind if isinstance(kind, int) else _decode_numbers(kind)
+            rows.append(MessageRow(count, type_indexes, timestamp, attributes, payloads, continues=bool(rows)))
+        return rows
 
-    def _known(self, stored_type: StoredType) -> tuple[int, int]:
+    def _known(self, stored_type: StoredType) -> KnownType:
+        """Return the index of a type in the message. The seed is 0, because only the message has a checksum."""
         return self._types.setdefault(stored_type, len(self._types)), 0
 
     def _spread(self, rows: list[MessageRow]) -> None:
         event_count = byte_count = 0
         for row in rows:
-            size = len(row[3]) + len(row[4]) + _ROW_OVERHEAD_BYTES
-            if event_count + row[0] > MESSAGE_EVENTS_MAX or (event_count and byte_count + size > MESSAGE_BYTES_MAX):
+            size = len(row.attributes) + len(row.payloads) + _ROW_OVERHEAD_BYTES
+            is_too_large = event_count and byte_count + size > MESSAGE_BYTES_MAX  # a row always fits on its own
+            if is_too_large or event_count + row.event_count > MESSAGE_EVENTS_MAX:
                 self._messages.append([])
                 event_count = byte_count = 0
             self._messages[-1].append(row)
-            event_count += row[0]
+            event_count += row.event_count
             byte_count += size
 
 
@@ -271,11 +284,12 @@ class MessageRows:
         numbers = [self._number(StoredType(name, version)) for name, version in body.types]
         position, number = position_of(message.sequence) - 1, body.first - 1
         rows: list[Row] = []
-        for count, kind, timestamp, attributes, payload, _ in body.rows:
+        for row in body.rows:
+            count, kind = row.event_count, row.type_indexes
             position += count
             number += count
             types = numbers[kind] if isinstance(kind, int) else _encode([numbers[each] for each in kind])
-            rows.append((position, number, count, types, timestamp, attributes, payload, 0))
+            rows.append((position, number, count, types, row.timestamp, row.attributes, row.payloads, 0))
         return rows
 
     def records(self, message: Message) -> list[StoredRecord]:
@@ -292,11 +306,11 @@ class MessageRows:
         """
         reader = self.reader(message.body.stream_id)
         records: list[StoredRecord] = []
-        for (*_, continues), row in zip(message.body.rows, self.rows(message), strict=True):
-            if records and not continues:
+        for stored, row in zip(message.body.rows, self.rows(message), strict=True):
+            if records and not stored.continues:
                 return records, False
             own = reader.records_of_checked(row)
-            if records or (continues if event_id is None else own[0].attributes.event_id == event_id):
+            if records or (stored.continues if event_id is None else own[0].attributes.event_id == event_id):
                 records += own
             elif event_id is None:
                 return [], False

@@ -24,8 +24,8 @@ from calliope.stores.nats.searching.summaries import NatsSummaries
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.protocol import Page, StreamKind, StreamSummary
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.rows.event_rows import Row
-from calliope.stores.rows.row_pages import PAGE_PAYLOAD_BYTES_MAX, cut
+from calliope.stores.rows.event_rows import LAST_NUMBER, LAST_POSITION, PAYLOADS, Row
+from calliope.stores.rows.row_pages import PAGE_PAYLOAD_BYTES_MAX, run_of_page
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage
 
@@ -85,8 +85,8 @@ class NatsReader:
                 looking.cancel()
         if not rows:
             return Page(RecordRun(), head, head)
-        last = rows[-1][0]
-        run = cut(rows, self._rows.reader(stream_id), after, limit)
+        last = rows[-1][LAST_POSITION]
+        run = run_of_page(rows, self._rows.reader(stream_id), after, limit)
         self._remember(subject, run.last_sequence_number, sequence_of(run.last_position))
         if complete and run.last_position == last:
             head = max(head, last)
@@ -196,9 +196,9 @@ class NatsReader:
             message = each.checked()
             self._check(message, stream_id, number)
             for row in self._rows.rows(message):
-                if row[1] > number:
+                if row[LAST_NUMBER] > number:
                     rows.append(row)
-                    byte_count += len(row[6])
+                    byte_count += len(row[PAYLOADS])
             number = max(number, message.body.last)
         return True
 
@@ -298,7 +298,7 @@ class _Chosen:
         if self._may_hold_some(message):
             reader = rows.reader(message.body.stream_id)
             for row in rows.rows(message):
-                if row[0] > self._after:
+                if row[LAST_POSITION] > self._after:
                     self.records += self._wanted(reader.records_of_checked(row))
                     if len(self.records) >= self._limit:
                         del self.records[self._limit :]

@@ -437,7 +437,8 @@ class _StreamLane:
         for number, records in stored:
             arrivals.stored(number, records)
         if len(chosen) == 1 and len(stored) == 1:
-            chosen[0].call.result = stored[0][1]
+            [(_, records)] = stored
+            chosen[0].call.result = records
             arrivals.finish_after(sequence, chosen[0].call)
             return
         following = chain.from_iterable([records for _, records in stored])

@@ -7,7 +7,7 @@ needs no lock, and only the right to insert.
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from calliope.stores.postgres.client.rows import Connection, fetched
+from calliope.stores.postgres.client.rows import Connection, fetched, fetched_value
 from calliope.stores.rows import type_index
 from calliope.stores.rows.type_index import ANY_TYPE, Offsets, listed_rows, next_step, part_of, start_of
 
@@ -93,7 +93,7 @@ class PostgresTypeIndex:
         if part_of(head + 1) <= self._end:
             return False
         self._end = part_of(head + 1)  # after a failure, try again when the next part is complete
-        if not fetched(self._connection, _MAY_WRITE, {})[0][0]:
+        if not fetched_value(self._connection, _MAY_WRITE):
             return False
         ((end, head),) = fetched(self._connection, _PROGRESS, {})
         if part_of(head + 1) <= end:
@@ -111,18 +111,19 @@ class PostgresTypeIndex:
     ) -> tuple[list[tuple[int, Offsets]], int, int, int]:
         """Return the next entries, how many were asked for, the end of the index, and the journal's head."""
         count = min(limit + len(types) + 1, type_index.ENTRIES_MAX)
-        self._may_read = self._may_read or fetched(self._connection, _MAY_READ, {})[0][0]
+        self._may_read = self._may_read or fetched_value(self._connection, _MAY_READ)
         if not self._may_read:
             return [], count, 0, 0
         rows = fetched(self._connection, statement, {"types": sorted(types), "part": part_of(position), "count": count})
-        return [(part, offsets) for _, _, part, offsets in rows if part is not None], count, rows[0][0], rows[0][1]
+        end, head, *_ = rows[0]  # each row has them
+        return [(part, offsets) for _end, _head, part, offsets in rows if part is not None], count, end, head
 
 
 def forget_empty_parts(connection: Connection, removed: Iterable[tuple[int, int]]) -> None:
     """Delete the entries of the parts that lie within ranges of removed positions, if this role may."""
     parts = [(part_of(first - 1) + 1 if first > 1 else 0, part_of(last + 1)) for first, last in removed]
     emptied = [(first, end) for first, end in parts if first < end]
-    if emptied and fetched(connection, _MAY_DELETE, {})[0][0]:
+    if emptied and fetched_value(connection, _MAY_DELETE):
         for bounds in emptied:
             connection.execute(_DELETE, bounds)
 

@@ -14,6 +14,7 @@ import threading
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Sequence
+from typing import Final
 from weakref import WeakSet
 
 from calliope.stores.notes import EPOCHS_ID
@@ -29,6 +30,8 @@ FIRST_MARKS_MAX = 256
 
 Mark = tuple[int, int, int]
 """Position, sequence number and timestamp of an event. Together they distinguish it from a successor."""
+
+_POSITION: Final = 0
 
 _NEWEST = (
     'SELECT position, sequence_number, "timestamp" FROM event WHERE position > %(after)s AND position <= %(head)s'
@@ -106,7 +109,7 @@ class PostgresHistory:
                 self._head = head
 
     def _go_back(self, position: int) -> None:
-        while self._marks and self._marks[-1][0] > position:
+        while self._marks and self._marks[-1][_POSITION] > position:
             self._marks.pop()
         self._head, self._first_head = position, min(self._first_head, position)
         self.losses.append(position)
@@ -124,26 +127,26 @@ def _epochs(reader: PostgresReader) -> dict[int, int]:
 
 def _last_position_left(reader: PostgresReader, marks: list[Mark], head: int) -> int:
     def is_lost(mark: Mark) -> bool:
-        return mark[0] > head or _has_successor(reader, *mark)
+        return mark[_POSITION] > head or _has_successor(reader, *mark)
 
     first_lost = bisect_left(marks, True, key=is_lost) if marks and is_lost(marks[-1]) else len(marks)
-    if first_lost and fetched(reader.connection, _REPLICATED_AT, {"position": marks[first_lost - 1][0]}):
+    if first_lost and fetched(reader.connection, _REPLICATED_AT, {"position": marks[first_lost - 1][_POSITION]}):
         # That event may have arrived again, so it proves nothing about the earlier ones.
-        after, last = marks[0][0] - 1, marks[first_lost - 1][0]
+        after, last = marks[0][_POSITION] - 1, marks[first_lost - 1][_POSITION]
         rows = _newest(reader, after, last, MARKS_MAX)
         suspects = (index for index in range(first_lost) if not _is_among(marks[index], rows))
         first_lost = next((index for index in suspects if is_lost(marks[index])), first_lost)
     if first_lost == len(marks):
         return head
     if first_lost:
-        return marks[first_lost - 1][0]
+        return marks[first_lost - 1][_POSITION]
     return 0  # nothing tells where the loss starts, and readers must rather repeat events than miss them
 
 
 def _is_among(mark: Mark, rows: list[Mark]) -> bool:
     """Return whether a marked event is in one of these rows. Each row has the mark of its last event."""
     index = bisect_left(rows, mark[:1])
-    return any((number - (last - mark[0]), time) == mark[1:] for last, number, time in rows[index : index + 1])
+    return any((number - (last - mark[_POSITION]), time) == mark[1:] for last, number, time in rows[index : index + 1])
 
 
 def _has_successor(reader: PostgresReader, position: int, sequence_number: int, timestamp: int) -> bool:

@@ -28,7 +28,7 @@ class Authorship:
         self.raise_mark: Callable[[str, int], None] | None = None
         self._guest_log_id = ""
         self._number = 0
-        self._began_after = "", 0
+        self._begun_log_id, self._began_after = "", 0
 
     def is_guest(self, state: LogState) -> bool:
         """Return whether the journal belongs to a node that this process does not run."""
@@ -46,9 +46,9 @@ class Authorship:
 
     def begins_after(self, log_id: str, number: int) -> bool:
         """Return whether the entry after this one is the first that the node writes to a log, also at a second try."""
-        if self._began_after[0] != log_id:
-            self._began_after = log_id, number
-        return self.raise_mark is not None and self._began_after[1] == number
+        if self._begun_log_id != log_id:
+            self._begun_log_id, self._began_after = log_id, number
+        return self.raise_mark is not None and self._began_after == number
 
     def note(self, log_id: str, number: int) -> None:
         """Note an entry before its commit.

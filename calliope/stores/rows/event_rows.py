@@ -15,6 +15,7 @@ import struct
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate, chain, repeat
+from typing import Final
 from zlib import crc32
 
 import msgspec
@@ -40,11 +41,20 @@ ROW_READERS_MAX = 4_096
 """The maximum number of streams whose `RowReader` is cached."""
 
 Row = tuple[int, int, int, int | bytes, int, bytes, bytes, int]
-"""Last position, last sequence number, number of events, number of the type (or a msgpack array with the type number of
-each event), timestamp, attributes (may be empty), payloads, checksum."""
+"""A row of the event table. It stays the driver's tuple, because an object for each row would slow down every read."""
+
+LAST_POSITION: Final = 0
+LAST_NUMBER: Final = 1  # the sequence number
+EVENT_COUNT: Final = 2
+TYPE_NUMBERS: Final = 3  # the number of the type, or a msgpack array with that of each event
+TIMESTAMP: Final = 4
+ATTRIBUTES: Final = 5  # may be empty
+PAYLOADS: Final = 6  # the checksum follows
 
 NewRow = tuple[int, int, int, int, int | bytes, int, bytes, bytes, int]
 """The number of the stream, and a row."""
+
+NEW_LAST_POSITION: Final = 1
 
 COLUMNS = "position, sequence_number, event_count, type, timestamp, attributes, payload, checksum"
 ALL_COLUMNS = f"stream, {COLUMNS}"
@@ -55,6 +65,16 @@ _decode_types = msgspec.msgpack.Decoder(list[int]).decode
 
 KnownType = tuple[int, int]
 """The number of a type, and the checksum seed of its events in one stream."""
+
+
+def number_before(row: Row) -> int:
+    """Return the sequence number that comes before the first event of a row."""
+    return row[LAST_NUMBER] - row[EVENT_COUNT]
+
+
+def position_before(row: Row) -> int:
+    """Return the position that comes before the first event of a row."""
+    return row[LAST_POSITION] - row[EVENT_COUNT]
 
 
 def checksum_seed(stream_id: str, *types: StoredType) -> int:
@@ -138,7 +158,8 @@ def _row(
 ) -> NewRow:
     attributes = b"" if first.attributes is NO_ATTRIBUTES else encode_attributes(first.attributes)
     position, sequence_number, timestamp = last.position, last.sequence_number, last.timestamp
-    checksum = crc32(_numbers(position, sequence_number, count, timestamp), kind[1])
+    type_numbers, seed = kind
+    checksum = crc32(_numbers(position, sequence_number, count, timestamp), seed)
     if attributes:
         checksum = crc32(attributes, checksum)
     return (
@@ -146,12 +167,19 @@ def _row(
         position,
         sequence_number,
         count,
-        kind[0],
+        type_numbers,
         timestamp,
         attributes,
         payload,
         crc32(payload, checksum),
     )
+
+
+class _Kind(msgspec.Struct, frozen=True, gc=False):
+    """The type of all events of a row, or the type of each event, and the seed of the row's checksum."""
+
+    types: tuple[StoredType, ...]
+    seed: int
 
 
 class RowReader:
@@ -165,7 +193,7 @@ class RowReader:
     def __init__(self, stream_id: str, stored_type: Callable[[int], StoredType]) -> None:
         self.stream_id = stream_id
         self._stored_type = stored_type
-        self._types: dict[int | bytes, tuple[tuple[StoredType, ...], int]] = {}
+        self._types: dict[int | bytes, _Kind] = {}
 
     def records(self, row: Row) -> list[StoredRecord]:
         """Return the records of a row.
@@ -183,7 +211,7 @@ class RowReader:
             CorruptRecordError: the row does not match its checksum.
         """
         position, sequence_number, count, _, timestamp, attributes, payload, checksum = row
-        check = crc32(_numbers(position, sequence_number, count, timestamp), self._kind(row)[1])
+        check = crc32(_numbers(position, sequence_number, count, timestamp), self._kind(row).seed)
         if crc32(payload, crc32(attributes, check) if attributes else check) != checksum:
             others = "" if count == 1 else f", nor do the {count - 1} before it"
             raise CorruptRecordError(position, f"does not match its checksum{others} (stream {self.stream_id!r})")
@@ -192,9 +220,9 @@ class RowReader:
         """Return whether all rows match their checksums. This is fast because no Python code runs for each row."""
         positions, numbers, counts, types, timestamps, attributes, payloads, checksums = zip(*rows, strict=True)
         try:
-            seeds: Iterable[int] = repeat(self._kind(rows[0])[1])
+            seeds: Iterable[int] = repeat(self._kind(rows[0]).seed)
             if types.count(types[0]) != len(types):
-                seeds = [self._kind(row)[1] for row in rows]
+                seeds = [self._kind(row).seed for row in rows]
         except CorruptRecordError:
             return False
         sums = map(crc32, map(_numbers, positions, numbers, counts, timestamps), seeds)
@@ -206,7 +234,7 @@ class RowReader:
         """Return the records of a row that passed its check."""
         position, sequence_number, count, _, timestamp, encoded, payload, _ = row
         attributes = decode_attributes(encoded) if encoded else NO_ATTRIBUTES
-        types, stream_id = self._kind(row)[0], self.stream_id
+        types, stream_id = self._kind(row).types, self.stream_id
         if count == 1:
             return [StoredRecord(position, stream_id, sequence_number, types[0], timestamp, payload, attributes)]
         return list(
@@ -224,19 +252,18 @@ class RowReader:
 
     def parts_of_checked(self, row: Row) -> Iterable[tuple[StoredType, int, bytes]]:
         """Return the types and payloads of a row that passed its check; see `put_together`."""
-        count, payload = row[2], row[6]
-        types = self._kind(row)[0]
+        count, payload = row[EVENT_COUNT], row[PAYLOADS]
+        types = self._kind(row).types
         if len(types) == 1:
             return ((types[0], count, payload),)
         return zip(types, repeat(1), split(count, payload), strict=False)
 
-    def _kind(self, row: Row) -> tuple[tuple[StoredType, ...], int]:
-        """Return the type of all events of a row, or the type of each event, and the seed of the row's checksum."""
-        kind = row[3]
+    def _kind(self, row: Row) -> _Kind:
+        kind = row[TYPE_NUMBERS]
         known = self._types.get(kind)
         if known is None:
-            types = self._stored_types(kind, row[0])
-            known = types, checksum_seed(self.stream_id, *types)
+            types = self._stored_types(kind, row[LAST_POSITION])
+            known = _Kind(types, checksum_seed(self.stream_id, *types))
             # Lists of types are not cached: there can be any number of different ones.
             if isinstance(kind, int):
                 self._types[kind] = known
@@ -292,8 +319,8 @@ class RowRun:
     def __init__(self, rows: Sequence[Row], reader: RowReader) -> None:
         self._rows = rows
         self._reader = reader
-        self._count = sum([row[2] for row in rows])
-        self.last_position, self.last_sequence_number = rows[-1][:2]
+        self._count = sum([row[EVENT_COUNT] for row in rows])
+        self.last_position, self.last_sequence_number = rows[-1][LAST_POSITION], rows[-1][LAST_NUMBER]
 
     def __len__(self) -> int:
         return self._count
@@ -306,16 +333,16 @@ class RowRun:
     def typed_payloads(self) -> TypedPayloads:
         """Return the payloads, grouped by type."""
         rows = self._rows
-        kinds = {row[3] for row in rows}
-        if len(kinds) == 1 and isinstance(rows[0][3], int):
+        kinds = {row[TYPE_NUMBERS] for row in rows}
+        if len(kinds) == 1 and isinstance(rows[0][TYPE_NUMBERS], int):
             ((stored_type, _, _),) = self._reader.parts_of_checked(rows[0])
             return TypedPayloads(
-                [stored_type] * self._count, {stored_type: array_of(self._count, [row[6] for row in rows])}
+                [stored_type] * self._count, {stored_type: array_of(self._count, [row[PAYLOADS] for row in rows])}
             )
         return put_together(part for row in rows for part in self._reader.parts_of_checked(row))
 
 
 def follow_one_another(rows: Sequence[Row]) -> bool:
     """Return whether rows follow one another without gaps in their sequence numbers."""
-    counts = [row[2] for row in rows]
-    return list(accumulate(counts[1:], initial=rows[0][1])) == [row[1] for row in rows]
+    counts = [row[EVENT_COUNT] for row in rows]
+    return list(accumulate(counts[1:], initial=rows[0][LAST_NUMBER])) == [row[LAST_NUMBER] for row in rows]

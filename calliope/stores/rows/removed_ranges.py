@@ -17,16 +17,16 @@ class RemovedRanges:
     def __init__(self, following: Callable[[int], Sequence[PositionRange]]) -> None:
         self._following = following
         self._ranges: Iterator[PositionRange] = iter(())
-        self._range: PositionRange = (0, 0)
+        self._first = self._last = 0  # of the current range
 
     def explain(self, first: int, last: int) -> bool:
         """Return whether all positions of a gap were removed. Ask for gaps in ascending order."""
-        while self._range[1] < first:
+        while self._last < first:
             found = next(self._ranges, None)
             if found is None:
                 self._ranges = iter(self._following(first))
                 found = next(self._ranges, None)
             if found is None:
                 return False
-            self._range = found
-        return self._range[0] <= first and last <= self._range[1]
+            self._first, self._last = found
+        return self._first <= first and last <= self._last

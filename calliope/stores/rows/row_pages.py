@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from calliope.errors import CorruptRecordError
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.rows.event_rows import Row, RowReader, RowRun, follow_one_another
+from calliope.stores.rows.event_rows import LAST_NUMBER, Row, RowReader, RowRun, follow_one_another, number_before
 from calliope.stores.run import RecordRun, Run
 
 PAGE_PAYLOAD_BYTES_MAX = 4 * 1024 * 1024
@@ -76,36 +76,37 @@ class Gathered:
         return len(self.records) < self._limit and self._byte_count < PAGE_PAYLOAD_BYTES_MAX
 
 
-def whole(rows: list[Row], reader: RowReader, after: int) -> list[Row]:
+def rows_before_damage(rows: list[Row], reader: RowReader, after: int) -> list[Row]:
     """Return the rows before the first damaged or missing one. If that is the very first row, raise its error."""
-    starts_there = rows[0][1] - rows[0][2] <= after
-    if starts_there and follow_one_another(rows) and reader.are_whole(rows):
+    has_next_event = number_before(rows[0]) <= after
+    if has_next_event and follow_one_another(rows) and reader.are_whole(rows):
         return rows
-    number = after
+    number = after  # something is wrong, and this slower pass finds where
     for index, row in enumerate(rows):
         try:
             reader.check(row)
-            if row[1] - row[2] > number:
+            if number_before(row) > number:
                 raise CorruptRecordError(
-                    None, f"number {number + 1} is missing before {row[1]} (stream {reader.stream_id!r})"
+                    None, f"number {number + 1} is missing before {row[LAST_NUMBER]} (stream {reader.stream_id!r})"
                 )
         except CorruptRecordError:
             if index:
                 return rows[:index]
             raise
-        number = row[1]
+        number = row[LAST_NUMBER]
     return rows
 
 
-def cut(rows: list[Row], reader: RowReader, after: int, limit: int) -> Run:
+def run_of_page(rows: list[Row], reader: RowReader, after: int, limit: int) -> Run:
     """Return at most `limit` records after a sequence number as a run, whole rows if possible.
 
     Whole rows are decoded faster than single records.
     """
-    wanted = after + limit
-    while len(rows) > 1 and rows[-1][1] > wanted:
+    last_wanted = after + limit
+    while len(rows) > 1 and rows[-1][LAST_NUMBER] > last_wanted:
         rows.pop()
     run = RowRun(rows, reader)
-    if rows[0][1] - rows[0][2] == after and run.last_sequence_number <= wanted:
+    has_only_wanted = number_before(rows[0]) == after and run.last_sequence_number <= last_wanted
+    if has_only_wanted:
         return run
-    return RecordRun([record for record in run.records if after < record.sequence_number <= wanted])
+    return RecordRun([record for record in run.records if after < record.sequence_number <= last_wanted])

@@ -56,7 +56,8 @@ def start_of(part: int) -> int:
 def next_step(rows: Sequence[tuple[int, int | bytes]], end: int) -> Step:
     """Return the step for the positions and types of the next rows: all before the part `end`, or `STEP_ROWS`."""
     if len(rows) >= STEP_ROWS:
-        end = part_of(rows[-1][0])
+        last_position, _ = rows[-1]
+        end = part_of(last_position)
     by_types = defaultdict[int | bytes, list[int]](list)
     for position, types in rows:
         by_types[types].append(position)
@@ -71,7 +72,9 @@ def next_step(rows: Sequence[tuple[int, int | bytes]], end: int) -> Step:
                 found[number, part] += offsets
             first = stop
     entries = {
-        key: sorted(each) if len(each) <= ENTRY_ROWS_MAX else None for key, each in found.items() if key[1] < end
+        (number, part): sorted(offsets) if len(offsets) <= ENTRY_ROWS_MAX else None
+        for (number, part), offsets in found.items()
+        if part < end
     }
     return Step(entries, end)
 
@@ -91,7 +94,8 @@ def listed_rows(
     """
     unlisted = [part for part, offsets in entries if offsets is None]
     if len(entries) >= count:
-        unlisted.append(entries[-1][0])  # other types may have entries for this part too
+        last_part, _ = entries[-1]
+        unlisted.append(last_part)  # other types may have entries for this part too
     if step > 0:
         stop = max(start, start_of(min([*unlisted, end])))
     else:

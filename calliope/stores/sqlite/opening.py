@@ -132,9 +132,10 @@ class _Progress:
         held = _read_without_log(self._path, self._vfs, held_by)
         if held is None:  # as after a checkpoint that readers have held back
             return not is_new_backup(self._path)
-        if (head and held[0] != journal_id) or held[2] < other_writes:  # an empty journal may take another id
+        id_now, head_now, other_writes_now = held
+        if (head and id_now != journal_id) or other_writes_now < other_writes:  # an empty journal may take another id
             return False
-        if held[1] < head and not self._goes_on_after(held[1]):
+        if head_now < head and not self._goes_on_after(head_now):
             return False
         self._last = held
         return True

@@ -20,8 +20,8 @@ import msgspec
 from calliope.errors import EventsRemovedError
 from calliope.stores.protocol import Page, StoredSnapshot, StreamKind, StreamSummary, before_last_seen
 from calliope.stores.record import Selection, StoredRecord, StoredType
-from calliope.stores.rows.event_rows import Row, RowReaders
-from calliope.stores.rows.row_pages import PAGE_PAYLOAD_BYTES_MAX, cut, whole
+from calliope.stores.rows.event_rows import EVENT_COUNT, LAST_POSITION, PAYLOADS, Row, RowReaders, number_before
+from calliope.stores.rows.row_pages import PAGE_PAYLOAD_BYTES_MAX, rows_before_damage, run_of_page
 from calliope.stores.rows.snapshot_rows import snapshot_checksum
 from calliope.stores.rows.state_rows import text_behind
 from calliope.stores.run import RecordRun
@@ -92,8 +92,8 @@ class SqliteReader:
         rows, exhausted = self.stream_rows(stream_id, number, after, limit)
         if not rows:
             return Page(RecordRun(), head, head)
-        last = rows[-1][0]
-        run = cut(rows, self._row_readers.of(stream_id), after, limit)
+        last = rows[-1][LAST_POSITION]
+        run = run_of_page(rows, self._row_readers.of(stream_id), after, limit)
         return Page(run, head if exhausted and run.last_position == last else run.last_position, head)
 
     def stream_rows(self, stream_id: str, stream: int, after: int, limit: int) -> tuple[list[Row], bool]:
@@ -109,9 +109,9 @@ class SqliteReader:
             rows, exhausted = _fetched(cast(Iterator[Row], cursor), limit)
         if not rows:
             return [], True
-        if rows[0][1] - rows[0][2] > after and (removed := removed_through(self.connection, stream)) > after:
+        if number_before(rows[0]) > after and (removed := removed_through(self.connection, stream)) > after:
             raise EventsRemovedError(stream_id, removed)
-        checked = whole(rows, self._row_readers.of(stream_id), after)
+        checked = rows_before_damage(rows, self._row_readers.of(stream_id), after)
         return checked, exhausted and len(checked) == len(rows)
 
     def all_page(self, selection: Selection, after: int, limit: int) -> Page:
@@ -159,7 +159,10 @@ class SqliteReader:
         """Return the records of the request with an event id in a plain stream, or None."""
         with transaction(self.connection, "DEFERRED"):
             row = self.connection.execute(_REQUEST, (stream_id, event_id)).fetchone()
-            return None if row is None else self.log_exactly(cast(int, row[0]), cast(int, row[1]))
+            if row is None:
+                return None
+            position, event_count = cast("tuple[int, int]", row)
+            return self.log_exactly(position, event_count)
 
     def log_exactly(self, position: int, count: int) -> list[StoredRecord]:
         """Return exactly `count` records starting at a position. The caller has already started a transaction.
@@ -204,8 +207,9 @@ class SqliteReader:
         ).fetchone()
         if row is None:
             return None
-        snapshot = _snapshot(snapshot_id, *row[:5])
-        return snapshot if snapshot_checksum(snapshot) == row[5] else msgspec.structs.replace(snapshot, payload=None)
+        *fields, checksum = row
+        snapshot = _snapshot(snapshot_id, *fields)
+        return snapshot if snapshot_checksum(snapshot) == checksum else msgspec.structs.replace(snapshot, payload=None)
 
     def since_snapshot(self, stream_id: str, through: int, limit: int) -> tuple[StoredSnapshot | None, Page]:
         """Return the newest snapshot and the events after it; see `EventStore.read_since_snapshot`."""
@@ -246,8 +250,8 @@ def _fetched(cursor: Iterator[Row], limit: int) -> tuple[list[Row], bool]:
         rows += more
         if len(more) < wanted:
             return rows, True
-        event_count += sum([row[2] for row in more])
-        byte_count += sum([len(row[6]) for row in more])
+        event_count += sum([row[EVENT_COUNT] for row in more])
+        byte_count += sum([len(row[PAYLOADS]) for row in more])
         if event_count >= limit or byte_count >= PAGE_PAYLOAD_BYTES_MAX:
             return rows, False
         # Estimate from the rows so far how many more fill the page, but at most quadruple the number: estimates can be

@@ -9,7 +9,7 @@ import apsw
 from calliope.stores.record import StoredRecord
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.stores.replica.replicated_staging import VersionRow
-from calliope.stores.rows.event_rows import ALL_COLUMNS, NewRow
+from calliope.stores.rows.event_rows import ALL_COLUMNS, NEW_LAST_POSITION, NewRow
 from calliope.stores.rows.removed_ranges import PositionRange
 from calliope.stores.sqlite.log import SqliteLog
 from calliope.stores.sqlite.removal.gaps import note_ranges, note_start
@@ -72,7 +72,7 @@ class Staged:
         """Add a row of the event table, and the tags of its events."""
         self.rows.append(row)
         if tags:
-            self.tags += [(tag, row[1]) for tag in tags]
+            self.tags += [(tag, row[NEW_LAST_POSITION]) for tag in tags]
 
     def count_removal(self) -> None:
         """Note that the transaction records removed events, so that the mark and other processes learn of it."""
@@ -83,7 +83,7 @@ class Staged:
         """Write the events that were added since the last call, and their index entries."""
         if rows := self.rows[self._inserted :]:
             _insert_rows(connection, rows)
-            connection.execute(_INDEX_ROWS, (rows[0][1],))
+            connection.execute(_INDEX_ROWS, (rows[0][NEW_LAST_POSITION],))
             self._inserted = len(self.rows)
         if self.tags:
             connection.executemany("INSERT INTO event_tag VALUES (?, ?)", self.tags)

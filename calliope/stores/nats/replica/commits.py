@@ -145,7 +145,8 @@ class NatsCommits:
         last = await self._publisher.publish(messages, after.last, pauses, among=self._subjects.log)
         if last is None:
             return None
-        self._head, self._head_message = StoredCommit(last - len(messages) + 1, last, commit), messages[-1][1]
+        self._head = StoredCommit(last - len(messages) + 1, last, commit)
+        _subject, self._head_message = messages[-1]
         return self._head
 
     async def following(self, sequence: int, limit: int | None = None) -> list[StoredCommit]:
@@ -227,9 +228,10 @@ class NatsCommits:
         while commits:
             for each in commits:
                 for placed in each.commit.placed_entries:
-                    if after < placed[0] <= through:
+                    position, entry = placed
+                    if after < position <= through:
                         found.append(placed)
-                        byte_count += len(placed[1].body)
+                        byte_count += len(entry.body)
                 if each.commit.fields.position >= through or each.last >= head.last or byte_count >= bytes_max:
                     return found
             commits = await self.following(commits[-1].last)

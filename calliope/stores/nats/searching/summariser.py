@@ -84,9 +84,9 @@ class Summariser:
             body = raw.checked().body
             stream_ids.add(body.stream_id)
             types.update([name for name, _ in body.types])
-            timestamps = [row[2] for row in body.rows]
+            timestamps = [row.timestamp for row in body.rows]
             times += min(timestamps), max(timestamps)
-            for attributes in {row[3] for row in body.rows}:
+            for attributes in {row.attributes for row in body.rows}:
                 if attributes and len(tags) <= NAMES_MAX:
                     tags.update(decode_attributes(attributes).tags)
         after, last = position_of(first) - 1, position_of(end) - 1

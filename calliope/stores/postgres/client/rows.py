@@ -32,3 +32,8 @@ def fetched(
     """Return all rows of a statement with named parameters."""
     with connection.cursor(binary=True) as cursor:
         return cursor.execute(statement.encode(), asked, prepare=prepare).fetchall()
+
+
+def fetched_value(connection: Connection, statement: str) -> Any:
+    """Return the first value of the first row of a statement without parameters."""
+    return fetched(connection, statement, {})[0][0]

@@ -77,9 +77,10 @@ class SearchRanges:
                 "starts_with(stream_id, %(prefix)s)" if selection.stream_id is None else "stream_id = %(stream_id)s"
             )
             # Not prepared: only a plan for one known prefix uses the index of stream ids.
-            (row,) = fetched(self._connection, _OF_STREAMS.format(STREAM_ROWS_MAX, streams), asked, prepare=False)
-            if row[0] < STREAM_ROWS_MAX:
-                ranges.append(row[1:])
+            statement = _OF_STREAMS.format(STREAM_ROWS_MAX, streams)
+            [(row_count, low, high)] = fetched(self._connection, statement, asked, prepare=False)
+            if row_count < STREAM_ROWS_MAX:
+                ranges.append((low, high))
         lows = [low or 0 for low, _ in ranges]
         highs = [head if high is None else min(high, head) for _, high in ranges]
         return min([position, *lows]), max([position, *highs])

@@ -19,8 +19,8 @@ from calliope.stores.postgres.reading.summaries import PostgresSummaries
 from calliope.stores.postgres.removing.removed import has_removals, removed_before, removed_ranges
 from calliope.stores.protocol import Page, StoredSnapshot, StreamKind, StreamSummary, before_last_seen
 from calliope.stores.record import Selection, StoredRecord, StoredType
-from calliope.stores.rows.event_rows import RowReaders
-from calliope.stores.rows.row_pages import cut, whole
+from calliope.stores.rows.event_rows import LAST_POSITION, RowReaders, number_before
+from calliope.stores.rows.row_pages import rows_before_damage, run_of_page
 from calliope.stores.rows.snapshot_rows import snapshot_checksum
 from calliope.stores.rows.state_rows import text_behind
 from calliope.stores.run import RecordRun
@@ -59,14 +59,14 @@ class PostgresReader:
         rows, head = found.rows, found.head
         if not rows:
             return Page(RecordRun(), head, head, found.is_id_unused)
-        if found.has_removals and rows[0][1] - rows[0][2] > after:
-            through = removed_before(self.connection, rows[0][0])
+        if found.has_removals and number_before(rows[0]) > after:
+            through = removed_before(self.connection, rows[0][LAST_POSITION])
             if through is None:
                 return self.stream_page(stream_id, after, limit, kind)
             if through > after:
                 raise EventsRemovedError(stream_id, through)
-        reader, last = self._row_readers.of(stream_id), rows[-1][0]
-        run = cut(whole(rows, reader, after), reader, after, limit)
+        reader, last = self._row_readers.of(stream_id), rows[-1][LAST_POSITION]
+        run = run_of_page(rows_before_damage(rows, reader, after), reader, after, limit)
         return Page(run, head if found.is_all and run.last_position == last else run.last_position, head)
 
     def all_page(self, selection: Selection, after: int, limit: int) -> Page:
@@ -146,9 +146,9 @@ class PostgresReader:
         )
         if not rows:
             return None
-        snapshot = _snapshot(snapshot_id, *rows[0][:5])
-        whole = snapshot_checksum(snapshot) == rows[0][5]
-        return snapshot if whole else msgspec.structs.replace(snapshot, payload=None)
+        [(*fields, checksum)] = rows
+        snapshot = _snapshot(snapshot_id, *fields)
+        return snapshot if snapshot_checksum(snapshot) == checksum else msgspec.structs.replace(snapshot, payload=None)
 
     def since_snapshot(self, stream_id: str, through: int, limit: int) -> tuple[StoredSnapshot | None, Page]:
         """Return the newest snapshot and the events after it; see `EventStore.read_since_snapshot`.

@@ -20,7 +20,7 @@ from calliope.stores.postgres.reading.statements import TAG_STEPS_MAX, Found, ro
 from calliope.stores.postgres.removing.removed import check_not_removed, has_removals, removed_ranges
 from calliope.stores.protocol import Page
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.rows.event_rows import RowReaders
+from calliope.stores.rows.event_rows import RowReaders, position_before
 from calliope.stores.rows.row_pages import SCAN_POSITIONS_MAX, Gathered
 from calliope.stores.rows.type_index import part_of
 from calliope.stores.run import RecordRun
@@ -105,7 +105,7 @@ class PostgresSearch:
     def _preceding(self, selection: Selection, through: int, limit: int, *, tags_last: bool) -> tuple[Found, int]:
         """Return the rows of the previous range that may contain matches, and the upper bound of that range."""
         bounds = self._ranges.preceding(selection, through) if _summaries_lead(selection) else None
-        high = through if bounds is None else bounds[1]
+        _, high = bounds or (0, through)
         if selection.types and (tags_last or not selection.tags):
             listing = self._types.preceding(selection.types, high, limit)
             if listing is not None:
@@ -118,10 +118,10 @@ class PostgresSearch:
         records: list[StoredRecord] = []
         searched = high
         for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
-            if row[0] - row[2] < high and len(records) <= limit:
+            if position_before(row) < high and len(records) <= limit:
                 own = selection.among(self._row_readers.of(stream_id).records(row))
                 records += [record for record in reversed(own) if record.position <= high]
-                searched = row[0] - row[2]
+                searched = position_before(row)
         if len(records) > limit:
             del records[limit:]
             searched = records[-1].position - 1

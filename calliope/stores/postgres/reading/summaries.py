@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import msgspec
 
-from calliope.stores.postgres.client.rows import Connection, fetched
+from calliope.stores.postgres.client.rows import Connection, fetched, fetched_value
 from calliope.stores.rows.block_summary import BlockSummary, digests, id_ranges, whole_summaries
 
 BLOCK_POSITIONS = 4_096
@@ -71,7 +71,7 @@ class PostgresSummaries:
         if head < max(self._due, BLOCK_POSITIONS):
             return False
         self._due = head + BLOCK_POSITIONS // 4
-        if not fetched(self._connection, _MAY_WRITE, {})[0][0]:
+        if not fetched_value(self._connection, _MAY_WRITE):
             return False
         ((after, last),) = fetched(self._connection, _NEXT_BLOCK, {"size": BLOCK_POSITIONS})
         if last is None:
@@ -91,11 +91,12 @@ class PostgresSummaries:
         return None
 
     def _read(self, statement: str, position: int) -> Iterator[BlockSummary]:
-        self._may_read = self._may_read or fetched(self._connection, _MAY_READ, {})[0][0]
+        self._may_read = self._may_read or fetched_value(self._connection, _MAY_READ)
         count = SUMMARIES_MIN
         while self._may_read:
             rows = fetched(self._connection, statement, {"position": position, "count": count})
             yield from whole_summaries([summary for _, summary in rows])
             if len(rows) < count:
                 return
-            position, count = rows[-1][0], min(4 * count, SUMMARIES_MAX)
+            position, _ = rows[-1]
+            count = min(4 * count, SUMMARIES_MAX)

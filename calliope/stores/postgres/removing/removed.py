@@ -5,7 +5,7 @@ A reader asks after it has read its rows. The answer then includes every removal
 
 from calliope.errors import EventsRemovedError
 from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS
-from calliope.stores.postgres.client.rows import Connection, fetched
+from calliope.stores.postgres.client.rows import Connection, fetched, fetched_value
 from calliope.stores.record import Selection
 from calliope.stores.rows.removed_ranges import PositionRange, RemovedRanges
 
@@ -20,14 +20,14 @@ _BEFORE_ROW = (
 
 def has_removals(connection: Connection) -> bool:
     """Return whether events were ever removed from the journal."""
-    return bool(fetched(connection, "SELECT format FROM journal", {})[0][0] >= FORMAT_WITH_REMOVALS)
+    return bool(fetched_value(connection, "SELECT format FROM journal") >= FORMAT_WITH_REMOVALS)
 
 
 def removed_ranges(connection: Connection) -> RemovedRanges:
     """Return the ranges of removed positions."""
 
     def following(position: int) -> list[PositionRange]:
-        return [(row[0], row[1]) for row in fetched(connection, _RANGES, {"position": position})]
+        return [(first, last) for first, last in fetched(connection, _RANGES, {"position": position})]
 
     return RemovedRanges(following)
 

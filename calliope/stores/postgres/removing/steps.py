@@ -116,7 +116,8 @@ def _delete_rows(connection: Connection, stream: int, after: int, through: int) 
     allow_removals(connection)
     _delete_ids_and_tags(connection, stream, rows)
     beside = {"lasts": [row.first - 1 for row in rows], "firsts": [row.last + 1 for row in rows]}
-    ranges = _joined([(row[0], row[1]) for row in (*rows, *fetched(connection, _TAKE_NEIGHBOURS, beside))])
+    neighbours = [(first, last) for first, last in fetched(connection, _TAKE_NEIGHBOURS, beside)]
+    ranges = _joined([(row.first, row.last) for row in rows] + neighbours)
     inserted(connection, _INSERT_RANGES, ranges)
     connection.execute(_DELETE_SUMMARIES, tuple(map(list, zip(*ranges, strict=True))))
     forget_empty_parts(connection, ranges)

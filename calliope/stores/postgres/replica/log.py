@@ -278,7 +278,7 @@ class PostgresLog:
         for positions in batch.archived:
             connection.execute(_DELETE_EVENTS, positions)
         self._save_states(batch.states)
-        inserted(connection, _PUT_FACTS, [fact for fact in batch.facts.items() if fact[1] is not None])
+        inserted(connection, _PUT_FACTS, [(name, value) for name, value in batch.facts.items() if value is not None])
         forgotten = [name for name, fact in batch.facts.items() if fact is None]
         if forgotten:
             connection.execute(_FORGET_FACTS, (forgotten,))

@@ -108,7 +108,7 @@ class PostgresLogReader:
         )
         rows = self._rows(statement, {"after": after, "prefix": prefix, "behind": behind, "limit": limit})
         if not bodies:
-            return [StoredState(row[0], row[1], b"") for row in rows]
+            return [StoredState(key, type_name, b"") for key, type_name, _body, _checksum in rows]
         return [checked_state(cast(StateRow, row)) for row in rows]
 
     def facts(self) -> dict[str, bytes]:
@@ -117,7 +117,8 @@ class PostgresLogReader:
 
     def stream_version(self, stream_id: str) -> VersionVector:
         """Return the last counter of each writer of a stream."""
-        return VersionVector([(row[1], row[2]) for row in self._rows(STREAM_VERSIONS, ([stream_id],))])
+        rows = self._rows(STREAM_VERSIONS, ([stream_id],))
+        return VersionVector([(writer, counter) for _stream, writer, counter, *_ in rows])
 
     def _several(self, *statements: tuple[str, Sequence[object]]) -> list[Sequence[tuple[Any, ...]]]:
         """Execute several statements in order, in one round trip; return their results."""

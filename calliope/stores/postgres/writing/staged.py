@@ -10,7 +10,7 @@ from calliope.stores.protocol import StreamKind
 from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.stores.replica.replicated_staging import VersionRow
-from calliope.stores.rows.event_rows import NewRow
+from calliope.stores.rows.event_rows import NEW_LAST_POSITION, NewRow
 from calliope.stores.rows.removed_ranges import PositionRange
 
 EVENTS = (
@@ -84,7 +84,7 @@ class Staged:
         """Add a row of the event table, and the tags of its events."""
         self._rows.append(row)
         if tags:
-            self.tags += [(tag, row[1]) for tag in tags]
+            self.tags += [(tag, row[NEW_LAST_POSITION]) for tag in tags]
 
     def new_stream(self, stream_id: str, kind: StreamKind) -> int:
         """Add a new stream and return its number."""

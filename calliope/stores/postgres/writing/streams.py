@@ -144,8 +144,8 @@ class PostgresStreams:
     def type_number(self, stored_type: StoredType, staged: Staged) -> int:
         """Return the number of an event type; a new type gets one."""
         if stored_type not in self._types:
-            rows = self._reader.connection.execute(_TYPES).fetchall()
-            self._types |= {StoredType(row[0], row[1]): row[2] for row in cast(list[tuple[str, int, int]], rows)}
+            rows = cast(list[tuple[str, int, int]], self._reader.connection.execute(_TYPES).fetchall())
+            self._types |= {StoredType(name, version): number for name, version, number in rows}
             self._types[stored_type] = self._types.get(stored_type) or staged.new_type(stored_type)
         return self._types[stored_type]
 

@@ -8,7 +8,7 @@ import apsw
 from calliope.errors import CorruptRecordError
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredRecord, StoredType, is_minted
-from calliope.stores.rows.event_rows import COLUMNS, Row, RowReader
+from calliope.stores.rows.event_rows import COLUMNS, EVENT_COUNT, LAST_POSITION, Row, RowReader, position_before
 from calliope.stores.rows.snapshot_rows import snapshot_checksum
 from calliope.stores.sqlite.checks.damage import Damage, span
 from calliope.stores.sqlite.removal.gaps import removed_ranges, removed_through
@@ -60,7 +60,7 @@ class RecordWalk:
         self._types = {number: StoredType(name, version) for number, name, version in cast(Any, types)}
         before, removed = 0, removed_ranges(self._connection)
         for *row, stream, stream_id in self._connection.execute(_ROWS):
-            position, count = cast(int, row[0]), cast(int, row[2])
+            position, count = cast(int, row[LAST_POSITION]), cast(int, row[EVENT_COUNT])
             follows = position - count
             if follows < before or (follows > before and not removed.explain(before + 1, follows)):
                 yield _not_in_order(before, position, count)
@@ -73,15 +73,15 @@ class RecordWalk:
                 yield from self._damages_of(cast(str, stream_id), cast(int, stream), cast(Row, tuple(row)))
 
     def _damages_of(self, stream_id: str, stream: int, row: Row) -> Iterator[Damage]:
-        place = span("position", row[0] - row[2] + 1, row[0])
+        place = span("position", position_before(row) + 1, row[LAST_POSITION])
         try:
             records = self._reader(stream_id).records(row)
         except CorruptRecordError as error:
-            yield Damage(place, error.detail.removeprefix(f"record at position {row[0]}: "))
+            yield Damage(place, error.detail.removeprefix(f"record at position {row[LAST_POSITION]}: "))
         except Exception as error:  # damaged bytes can raise any error in a decoder
             yield Damage(place, f"cannot be decoded: {error}")
         else:
-            yield from self._unindexed(records[0], row[0], stream)
+            yield from self._unindexed(records[0], row[LAST_POSITION], stream)
 
     def _unindexed(self, record: StoredRecord, row_position: int, stream: int) -> Iterator[Damage]:
         """Yield what is missing in other tables for a row. Its first record represents the row."""

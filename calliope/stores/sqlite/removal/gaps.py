@@ -41,8 +41,8 @@ def note_ranges(connection: apsw.Connection, ranges: Iterable[PositionRange]) ->
     allow_removals(connection)
     for first, last in ranges:
         start = connection.execute(_TAKE_RANGE, (first - 1,)).get or first
-        following = connection.execute(_RANGES, (last, 1)).get
-        end = following[1] if following and following[0] == last + 1 else last
+        next_first, next_last = connection.execute(_RANGES, (last, 1)).get or (None, None)
+        end = next_last if next_first == last + 1 else last
         connection.execute("INSERT OR REPLACE INTO removed_range (first, last) VALUES (?, ?)", (start, end))
 
 

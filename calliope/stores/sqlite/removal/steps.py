@@ -12,7 +12,7 @@ import apsw
 
 from calliope.errors import CorruptRecordError
 from calliope.stores.record import StreamKind, decode_attributes
-from calliope.stores.rows.event_rows import Row
+from calliope.stores.rows.event_rows import ATTRIBUTES, LAST_NUMBER, LAST_POSITION, Row, position_before
 from calliope.stores.rows.removal import FoundStream, Progress, Removal
 from calliope.stores.sqlite.files.page import PAGE_BYTES
 from calliope.stores.sqlite.removal.gaps import note_ranges, note_start, removed_through
@@ -84,21 +84,23 @@ def _next_rows(reader: StreamReader, stream_id: str, stream: int, after: int, th
     rows, _ = reader.stream_rows(stream_id, stream, after, min(STEP_EVENTS, through - after))
     if not rows:
         raise CorruptRecordError(None, f"number {after + 1} is missing (stream {stream_id!r})")
-    return [row for row in rows if row[1] <= through]
+    return [row for row in rows if row[LAST_NUMBER] <= through]
 
 
 def _delete_rows(connection: apsw.Connection, stream: int, rows: Sequence[Row]) -> None:
-    note_ranges(connection, [(row[0] - row[2] + 1, row[0]) for row in rows])
-    attributes = {row[0]: decode_attributes(row[5]) for row in rows if row[5]}
+    note_ranges(connection, [(position_before(row) + 1, row[LAST_POSITION]) for row in rows])
+    attributes = {row[LAST_POSITION]: decode_attributes(row[ATTRIBUTES]) for row in rows if row[ATTRIBUTES]}
     tags = [(tag, position) for position, found in attributes.items() for tag in found.tags]
     keys = [(stream, found.event_id) for found in attributes.values() if found.event_id is not None]
     connection.executemany("DELETE FROM event_tag WHERE tag = ? AND position = ?", tags)
     connection.executemany("DELETE FROM event_key WHERE stream = ? AND event_id = ?", keys)
-    connection.executemany("DELETE FROM event WHERE position = ?", [row[:1] for row in rows])
-    forget_empty_blocks(connection, [row[0] for row in rows])
-    forget_empty_parts(connection, [row[0] for row in rows])
+    connection.executemany("DELETE FROM event WHERE position = ?", [(row[LAST_POSITION],) for row in rows])
+    forget_empty_blocks(connection, [row[LAST_POSITION] for row in rows])
+    forget_empty_parts(connection, [row[LAST_POSITION] for row in rows])
     for index in STREAM_INDEXES:
-        connection.execute(f"DELETE FROM {index} WHERE stream = ? AND sequence_number <= ?", (stream, rows[-1][1]))
+        connection.execute(
+            f"DELETE FROM {index} WHERE stream = ? AND sequence_number <= ?", (stream, rows[-1][LAST_NUMBER])
+        )
 
 
 def _delete_stream(connection: apsw.Connection, stream_id: str, stream: int) -> None:

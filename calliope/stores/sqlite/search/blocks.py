@@ -98,11 +98,12 @@ class Summaries:
     def starting_at(self, connection: apsw.Connection, block: int, step: int) -> Generator[Summary, None, None]:
         """Yield the summaries of consecutive blocks, upwards (`step` 1) or downwards (-1), until a block has none."""
         with closing(_stored(connection, block, step)) as stored:
-            row = next(stored, None)
+            stored_block, stored_data = next(stored, (None, b""))
             while True:
                 data = self._unsaved.get(block, b"")
-                if row is not None and row[0] == block:
-                    data, row = data or row[1], next(stored, None)
+                if stored_block == block:
+                    data = data or stored_data
+                    stored_block, stored_data = next(stored, (None, b""))
                 summary = decode_summary(block, data)
                 if summary is None:
                     return

@@ -30,7 +30,7 @@ class OpenBlock:
             self._begin(block_of(first - 1), has_all_rows=False)
         self._head = records[-1].position
         index = 0
-        for _, position, _, count, kind, timestamp, _, _, _ in rows:
+        for _stream, position, _number, count, kind, timestamp, _attributes, _payloads, _checksum in rows:
             if position > self._end:
                 self._complete(connection)
                 self._begin(block_of(position), has_all_rows=True)
@@ -41,7 +41,7 @@ class OpenBlock:
 
     def _begin(self, block: int, *, has_all_rows: bool) -> None:
         self._block = block
-        self._end = bounds_of(block)[1]
+        _, self._end = bounds_of(block)
         self._has_all_rows = has_all_rows
         self._stream_ids: list[str] = []
         self._types: list[int | bytes] = []

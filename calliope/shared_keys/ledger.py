@@ -47,7 +47,7 @@ class Ledger:
         removed: the replicas that get no more keys.
         missing: live keys that are not known to be in the key store. The caller removes those that are.
         to_destroy: keys and receivers that must not exist. The caller removes those that it has destroyed.
-        to_heed: notices. The caller removes those that it has carried out.
+        pending_notices: the notices that people are forgotten. The caller removes those that it has carried out.
         people_of: the people of those keys in `to_destroy` that were live here. The caller clears it with that set.
     """
 
@@ -56,7 +56,7 @@ class Ledger:
         self.removed: set[str] = set()
         self.missing: set[bytes] = set()
         self.to_destroy: set[bytes] = set()
-        self.to_heed: list[PeopleForgotten] = []
+        self.pending_notices: list[PeopleForgotten] = []
         self.people_of: dict[bytes, bytes] = {}
         self._notices: set[bytes] = set()
         self._undone: dict[str, set[bytes]] = {}
@@ -80,7 +80,7 @@ class Ledger:
             case KeysSent():
                 self._sent(event)
             case PeopleForgotten():
-                self.to_heed.append(event)
+                self.pending_notices.append(event)
                 self._notices.add(event.id)
                 for undone in self._undone.values():
                     undone.add(event.id)

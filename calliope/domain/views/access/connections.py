@@ -2,33 +2,21 @@
 
 import os
 from collections.abc import Collection
-from contextlib import AbstractAsyncContextManager, ExitStack, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
 
 import anyio
 from sqlalchemy import Engine, Table
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
-from calliope.domain.sqlite_files import is_journal_or_keys
 from calliope.domain.views.access.moments import for_one_query
-from calliope.domain.views.engines.borrowing import borrowed
-from calliope.domain.views.engines.cancellation import survive_cancellations
-from calliope.domain.views.engines.engine import named_file, options_of, sqlite_engine, sqlite_file_of, transaction
-from calliope.domain.views.engines.failover import watch_for_failovers
-from calliope.domain.views.engines.one_connection import warn_of_one_connection
+from calliope.domain.views.access.opening import Engines, open_file, open_given, open_shared_pool
+from calliope.domain.views.engines.engine import options_of, sqlite_file_of, transaction
 from calliope.domain.views.engines.postgres import is_postgres
-from calliope.domain.views.engines.postgres_engines import is_own, needs_postgres_engine, postgres_engine
-from calliope.domain.views.engines.postgres_pool import FILE_READERS, Kind, ReaderTurns, SharedPool, join_pool
+from calliope.domain.views.engines.postgres_engines import needs_postgres_engine, postgres_engine
+from calliope.domain.views.engines.postgres_pool import Kind
 from calliope.domain.views.engines.sqlite_driver import is_shared_memory
-from calliope.domain.views.engines.sqlite_place import (
-    DjangoConnection,
-    SqlitePlace,
-    is_open_here,
-    note_closing,
-    note_opening,
-)
-from calliope.domain.views.engines.together import allow_sending_together
-from calliope.domain.views.tables.foreign_keys import needs_enforcing
+from calliope.domain.views.engines.sqlite_place import DjangoConnection, SqlitePlace, is_open_here, note_closing
 from calliope.stores.sqlite.files.open_file import OpenFile
 
 Database = str | os.PathLike[str] | AsyncEngine | Engine | DjangoConnection
@@ -44,19 +32,17 @@ class ViewConnections:
     """
 
     def __init__(self, database: Database, readers: int) -> None:
-        self._readers, self.options = readers, options_of(database)
-        self._pooled = database if needs_postgres_engine(database) else None
-        if self._pooled is not None:
-            database = postgres_engine(database)  # to check it now; the open view has the engine of its pool
-        self.sqlite = None if isinstance(database, AsyncEngine) else SqlitePlace(database)
-        self._engine = database if isinstance(database, AsyncEngine) else None
-        self.on_postgres = self._engine is not None and is_postgres(self._engine)
-        self._pool: SharedPool | None = None
-        self._turns: ReaderTurns | None = None
-        self._writing: AsyncEngine | None = None
-        self._reading: AsyncEngine | None = None
+        self._database, self._readers, self.options = database, readers, options_of(database)
+        self.sqlite: SqlitePlace | None = None
+        if isinstance(database, AsyncEngine):
+            self.on_postgres = is_postgres(database)
+        elif needs_postgres_engine(database):
+            postgres_engine(database)  # to check it now; the open view has the engine of its pool
+            self.on_postgres = True
+        else:
+            self.sqlite, self.on_postgres = SqlitePlace(database), False
+        self._engines: Engines | None = None  # None while the view is not open
         self._open_file: OpenFile | None = None
-        self._borrowing = ExitStack()
 
     @property
     def is_open(self) -> bool:
@@ -65,12 +51,15 @@ class ViewConnections:
 
     def open(self, mapped_tables: Collection[Table]) -> Path | None:
         """Create the engines, and return the path of `sqlite`. They connect at their first use."""
-        path = None
-        if self.sqlite is None:
-            self._open_engine(_opened(self._engine))
+        if self.sqlite is not None:
+            path = self.sqlite.open()
+            self._engines = open_file(self, path, self._readers, mapped_tables, self.options)
+            return path
+        if isinstance(self._database, AsyncEngine):
+            self._engines = open_given(self, self._database)
         else:
-            self._open_sqlite(path := self.sqlite.open(), mapped_tables)
-        return path
+            self._engines = open_shared_pool(self, self._database, self._readers)
+        return None
 
     def watch_file(self, path: Path) -> None:
         """Refuse further use if a file, which exists by now, is deleted or replaced."""
@@ -80,21 +69,23 @@ class ViewConnections:
 
     def writing(self) -> AsyncEngine:
         """Return the engine for writes, unless its next connection would create an empty file or open a replacement."""
-        return self._usable(self._writing)
+        return self._usable().writing
 
     def reading(self) -> AsyncEngine:
         """Return the engine for queries, with the same check."""
-        return self._usable(self._reading)
+        return self._usable().reading
 
     def turn(self, kind: Kind) -> AbstractAsyncContextManager[None]:
         """Wait until a reader is free."""
-        return nullcontext() if self._turns is None else self._turns.turn(self, kind)
+        turns = None if self._engines is None else self._engines.turns
+        return nullcontext() if turns is None else turns.turn(self, kind)
 
     def querying(self, *, is_select: bool = False) -> AbstractAsyncContextManager[AsyncConnection]:
         """Provide a connection for one query."""
-        if is_select and self._pool is not None and self._pool.selects_without_transaction:
-            return transaction(self.reading(), level="AUTOCOMMIT")
-        return for_one_query(self.reading())
+        engines = self._usable()
+        if is_select and engines.selects_without_transaction:
+            return transaction(engines.reading, level="AUTOCOMMIT")
+        return for_one_query(engines.reading)
 
     def file(self) -> Path | None:
         """Return the SQLite file, even if the view was given an engine."""
@@ -102,55 +93,17 @@ class ViewConnections:
 
     async def close(self) -> None:
         """Close what the view has opened, also after a cancellation. A user's engine stays open."""
-        self._open_file = None
-        engines, self._writing, self._reading = (self._writing, self._reading), None, None
-        pool, self._pool, self._turns = self._pool, None, None
-        with anyio.CancelScope(shield=True):
-            if pool is not None:
-                await pool.leave(self)
-            for engine in engines:
-                if engine is not None and self.sqlite is not None:
-                    await engine.dispose()
-        self._borrowing.close()
+        engines, self._engines, self._open_file = self._engines, None, None
+        if engines is not None:
+            with anyio.CancelScope(shield=True):
+                await engines.close()
         if self.sqlite is not None and self.is_open:  # a forked process leaves the files of its parent alone
             self.sqlite.close()
         note_closing(self)
 
-    def _open_engine(self, engine: AsyncEngine) -> None:
-        if (file := sqlite_file_of(engine)) is not None and is_journal_or_keys(file):
-            raise ValueError(f"a view would damage the journal or keys in {file}: give the path, not an engine")
-        note_opening(self, named_file(engine))
-        warn_of_one_connection(engine)
-        if self._pooled is not None:
-            self._turns = self._pool = join_pool(self, self._pooled, self._readers)
-            self._engine = self._pool.engine
-        if is_own(engine):
-            watch_for_failovers(_opened(self._engine), engine if self._pooled is None else self._pooled)
-            survive_cancellations(_opened(self._engine))
-        else:
-            self._borrowing.enter_context(borrowed(engine))
-        self._writing = self._reading = self._engine
-
-    def _open_sqlite(self, path: Path, mapped_tables: Collection[Table]) -> None:
-        note_opening(self, path)
-        in_memory, enforces = is_shared_memory(path), needs_enforcing(mapped_tables)
-        self._writing = sqlite_engine(path, begin="IMMEDIATE", foreign_keys=enforces, **self.options)
-        if not in_memory:  # there a step is repeated while a table is locked
-            allow_sending_together(self._writing)
-        # In shared memory, a reader that waits within a transaction would keep a switch from ending.
-        self._reading = sqlite_engine(path, begin=None if in_memory else "DEFERRED", max_overflow=-1, **self.options)
-        for engine in (self._writing, self._reading):
-            survive_cancellations(engine)
-        self._turns = ReaderTurns(readers := max(self._readers, FILE_READERS))
-        self._turns.join(self, readers)
-
-    def _usable(self, engine: AsyncEngine | None) -> AsyncEngine:
+    def _usable(self) -> Engines:
         if self._open_file is not None:
             self._open_file.check()
-        return _opened(engine)
-
-
-def _opened(engine: AsyncEngine | None) -> AsyncEngine:
-    if engine is None:
-        raise RuntimeError("the view is not open: use `async with SqlView(…) as view`")
-    return engine
+        if self._engines is None:
+            raise RuntimeError("the view is not open: use `async with SqlView(…) as view`")
+        return self._engines

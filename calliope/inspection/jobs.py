@@ -1,16 +1,18 @@
-"""The jobs of all schedulers of a journal, their latest runs, its timers, and `run_now`."""
+"""The jobs of all schedulers of a journal, their runs, its timers, and what an operator can do with them."""
 
 from dataclasses import dataclass
 from datetime import datetime
 
 from calliope.domain.jobs.events import JobFailed, JobSucceeded
 from calliope.domain.jobs.job import Job
+from calliope.domain.jobs.repeating import repeat
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.scheduler import Scheduler
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.jobs.timer_events import TimerSet
 from calliope.domain.jobs.timer_streams import TimerStreams
 from calliope.domain.reacting.own_streams import name_and_key, reserved_name
+from calliope.errors import ExpectedVersionError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.inspection.followers import Follower, followers_of
 from calliope.inspection.lag_search import LagSearch
@@ -56,6 +58,25 @@ class EndedRun:
 
 
 @dataclass(frozen=True)
+class KnownFailure:
+    """A run that has failed, and was not repeated since.
+
+    Attributes:
+        scheduler: the name of its scheduler.
+        job_id: the job.
+        planned: when the run was due.
+        ended: when it failed.
+        error: its last error.
+    """
+
+    scheduler: str
+    job_id: str
+    planned: datetime
+    ended: datetime
+    error: str
+
+
+@dataclass(frozen=True)
 class KnownTimer:
     """A timer that is set.
 
@@ -77,9 +98,12 @@ async def jobs_of(journal: Journal, *, complete: bool = False) -> list[KnownJob]
         follower.name for follower in await followers_of(journal, LagSearch(seconds=0)) if follower.kind == "job"
     ]:
         streams, jobs = JobStreams(journal, name), list[KnownJob]()
+        if complete:
+            found += [KnownJob(name, job) for job in await streams.open_jobs()]
+            continue
         _, job_ids = await streams.open_ids()
         for job_id in job_ids:
-            if len(jobs) == JOBS_MAX and not complete:
+            if len(jobs) == JOBS_MAX:
                 break
             job = await streams.load(job_id)
             if job is not None and job.is_open:
@@ -88,14 +112,16 @@ async def jobs_of(journal: Journal, *, complete: bool = False) -> list[KnownJob]
     return found
 
 
-async def latest_runs(journal: Journal) -> list[EndedRun]:
+async def latest_runs(journal: Journal, *, all_failures: bool = False) -> list[EndedRun]:
     """Return the latest successful runs and the latest failed runs of all jobs, the newest first.
 
-    Each kind has its own limit, so that a job that runs every second does not hide a failure.
+    Each kind has its own limit, so that a job that runs every second does not hide a failure. With
+    `all_failures`, failed runs have no limit.
     """
     records: list[RecordedEvent[_Ended]] = []
     for outcome in (JobSucceeded, JobFailed):
-        records += await journal.newest_records(types=outcome, event_type=_Ended).take(RUNS_MAX).run_collect()
+        newest = journal.newest_records(types=outcome, event_type=_Ended)
+        records += await (newest if all_failures and outcome is JobFailed else newest.take(RUNS_MAX)).run_collect()
     return [_ended_run(record) for record in sorted(records, key=lambda record: -record.position)]
 
 
@@ -104,6 +130,45 @@ def _ended_run(record: RecordedEvent[_Ended]) -> EndedRun:
     is_reserved = stream_id.startswith("calliope:job:")  # release 0.1.0 named the stream <name>-<id>
     scheduler = name_and_key(stream_id)[0] if is_reserved else stream_id.removesuffix(f"-{event.job_id}")
     return EndedRun(scheduler, event.job_id, record.timestamp, event.error if isinstance(event, JobFailed) else None)
+
+
+async def failures_of(journal: Journal) -> list[KnownFailure]:
+    """Return all failed runs that were not repeated since, the newest first."""
+    ended = journal.newest_records(types=JobFailed, event_type=_Ended).map(_ended_run)
+    found = []
+    for name, job_id in {(run.scheduler, run.job_id) async for run in ended}:
+        streams = JobStreams(journal, name)
+        if (job := await streams.load(job_id)) is not None:
+            runs = await streams.failed_runs(job)
+            found += [KnownFailure(name, job_id, run.planned, run.ended, run.error) for run in runs]
+    return sorted(found, key=lambda failure: (failure.ended, failure.scheduler, failure.job_id), reverse=True)
+
+
+async def retry_run(journal: Journal, scheduler: str, job_id: str, planned: datetime | None = None) -> datetime:
+    """Let the schedulers repeat a failed run with its id, task and data; return its planned time.
+
+    Args:
+        journal: the journal.
+        scheduler: the name of the scheduler.
+        job_id: the job.
+        planned: when the run was due. None: the run that failed last.
+
+    Raises:
+        LookupError: there is no such failed run, or it was repeated already.
+        CalliopeError: the job is running, or retention has deleted how the run began.
+    """
+    streams = JobStreams(journal, scheduler)
+    while (job := await streams.load(job_id)) is not None:
+        failures = [each for each in await streams.failed_runs(job) if planned in (None, each.planned)]
+        if not failures:
+            break
+        try:
+            await repeat(streams, job, failures[-1])
+        except ExpectedVersionError:
+            continue  # something happened to the job meanwhile
+        return failures[-1].planned
+    when = "" if planned is None else f" that was planned for {planned.isoformat()}"
+    raise LookupError(f"job {job_id!r} has no failed run{when}")
 
 
 async def timers_of(journal: Journal, *, complete: bool = False) -> list[KnownTimer]:
@@ -124,8 +189,12 @@ async def _set_timers(journal: Journal, timers: Follower, limit: int | None) -> 
         timer_id = record.data.timer_id
         if record.stream_id in (f"{reserved_name('timer', timers.name)}:{timer_id}", f"{timers.name}-{timer_id}"):
             timer_ids.add(timer_id)
-    streams, found = TimerStreams(journal, timers.name), list[KnownTimer]()
-    for timer_id in sorted(timer_ids):
+    streams, found, left = TimerStreams(journal, timers.name), list[KnownTimer](), sorted(timer_ids)
+    if limit is None:
+        lasts, left = await streams.last_of_many(timer_ids, await journal.head())
+        events = sorted((record.data for record in lasts), key=lambda event: event.timer_id)
+        found += [KnownTimer(timers.name, event.timer_id, event.due) for event in events if isinstance(event, TimerSet)]
+    for timer_id in left:
         if len(found) == limit:
             break
         last = (await streams.state(timer_id)).last

@@ -24,11 +24,9 @@ async def next_job(journal: Journal) -> float:
     """Return when the next job of any scheduler runs."""
     due = inf
     for name in {name_and_key(stream.stream_id)[0] async for stream in journal.streams("calliope:job:")}:
-        streams = JobStreams(journal, name)
-        for job_id in (await streams.open_ids())[1]:
-            job = await streams.load(job_id)
-            if job is not None and job.running is not None:
+        for job in await JobStreams(journal, name).open_jobs():
+            if job.running is not None:
                 return 0.0
-            if job is not None and job.is_open and job.next_run is not None:
+            if job.next_run is not None:
                 due = min(due, job.next_run.timestamp())
     return due

@@ -11,6 +11,22 @@ Missed = Literal["once", "all", "skip"]
 """What happens to runs that were not started in time: the latest one runs, all of them run, or none does."""
 
 
+@dataclass(frozen=True)
+class JobCall:
+    """What a run calls: the name of a function, and the data for it."""
+
+    task: str
+    data: Any
+
+
+@dataclass(frozen=True)
+class RepeatedRun:
+    """A failed run that begins again: its `JobRun.id`, and what it called."""
+
+    id: str
+    call: JobCall
+
+
 @event("calliope.job.scheduled")
 @dataclass(frozen=True)
 class JobScheduled:
@@ -23,6 +39,7 @@ class JobScheduled:
         missed: what happens to missed runs.
         since: runs up to this time do not count.
         data: plain data for the function.
+        replaced: the task and data until now, if retention may delete the event that has them.
     """
 
     job_id: str
@@ -31,14 +48,21 @@ class JobScheduled:
     missed: Missed
     since: datetime
     data: Any = None
+    replaced: JobCall | None = None
 
 
 @event("calliope.job.cancelled")
 @dataclass(frozen=True)
 class JobCancelled:
-    """A job was cancelled: no further runs start."""
+    """A job was cancelled: no further runs start.
+
+    Attributes:
+        job_id: the job.
+        ends_run: whether the run under way is given up if it is interrupted.
+    """
 
     job_id: str
+    ends_run: bool = False
 
 
 @event("calliope.job.started")
@@ -50,13 +74,15 @@ class JobStarted:
         job_id: the job.
         run_id: identifies the run, also when another scheduler starts it again.
         planned: when the run was due.
-        runner: the scheduler that runs it.
+        runner: the scheduler that runs it; empty if any scheduler may take it at once.
+        repeats: the failed run that this one repeats, if any.
     """
 
     job_id: str
     run_id: str
     planned: datetime
     runner: str
+    repeats: RepeatedRun | None = None
 
 
 @event("calliope.job.renewed")
@@ -67,10 +93,13 @@ class JobRenewed:
     Attributes:
         job_id: the job.
         runner: the scheduler that runs it now.
+        resumptions: how often the run has begun again, apart from the times that ended in a clean stop; None: as
+            often as before.
     """
 
     job_id: str
     runner: str
+    resumptions: int | None = None
 
 
 @event("calliope.job.succeeded")
@@ -85,7 +114,7 @@ class JobSucceeded:
 @event("calliope.job.failed")
 @dataclass(frozen=True)
 class JobFailed:
-    """A run failed at every attempt.
+    """A run failed at every attempt, or was interrupted and does not begin again.
 
     Attributes:
         job_id: the job.

@@ -118,14 +118,19 @@ class Job:
                 is_same = _is_same_instant(at, own_at)
             case _:
                 is_same = schedule == self.schedule
-        return is_same and not self.cancelled
+        return is_same and not self._lacks_runs
 
     def is_as(self, scheduled: JobScheduled) -> bool:
         """Return whether recording an event would change nothing."""
         same = replace(scheduled, data=None) == JobScheduled(
             self.job_id, self.task, self.schedule, self.missed, self.since, None
         )
-        return same and not self.cancelled and first_change(scheduled.data, self.data) is None
+        return same and not self._lacks_runs and first_change(scheduled.data, self.data) is None
+
+    @property
+    def _lacks_runs(self) -> bool:
+        """Whether cancelling took runs away. A single run that had started must not happen a second time."""
+        return self.cancelled and not (isinstance(self.schedule, Once) and self.schedule.next_after(self.since) is None)
 
 
 @dataclass(frozen=True)

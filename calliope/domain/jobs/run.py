@@ -2,17 +2,17 @@
 
 import logging
 from collections.abc import Sequence
-from datetime import timedelta
+from functools import partial
+from math import inf
 from typing import NamedTuple
 
 from anyio.abc import TaskGroup
 
-from calliope.domain.jobs.events import JobEvent
+from calliope.domain.jobs.events import JobCall, JobEvent, JobScheduled
 from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.outages import JournalOutages
-from calliope.domain.jobs.permits import Permits
 from calliope.domain.jobs.streams import JobStreams
-from calliope.domain.jobs.work import JobWork
+from calliope.domain.jobs.work import RESUMPTIONS_MAX, JobWork
 from calliope.domain.reacting.agenda import Agenda
 from calliope.domain.reacting.following import Following
 from calliope.domain.reacting.stop import Stop
@@ -25,14 +25,19 @@ from calliope.streams.event_stream import MicrosecondClock
 
 _DUE_MAX = 256
 
+_SUSPECT_RESUMPTIONS = RESUMPTIONS_MAX // 2
+"""Runs that were interrupted this often begin again one at a time. Otherwise a run that kills its program would use up
+the resumptions of the runs beside it."""
+
 _logger = logging.getLogger(__name__)
 
 
 class _Seen(NamedTuple):
-    """A job, and when its last change was seen."""
+    """A job, when its last change was seen, and until when this scheduler leaves its interrupted run to others."""
 
     job: Job
     at: int
+    not_before: float = 0
 
 
 class SchedulerRun:
@@ -42,8 +47,6 @@ class SchedulerRun:
         journal: the journal with the jobs.
         streams: the streams of the jobs.
         work: executes runs.
-        late: how long after its time a run counts as missed.
-        permits: limit the jobs that are worked on at the same time.
         wall_clock: the clock that schedules refer to.
         clock: measures the pauses.
         outages: waits while the journal is unavailable.
@@ -56,8 +59,6 @@ class SchedulerRun:
         journal: Journal,
         streams: JobStreams,
         work: JobWork,
-        late: timedelta,
-        permits: Permits,
         wall_clock: MicrosecondClock,
         clock: Clock,
         outages: JournalOutages,
@@ -66,15 +67,14 @@ class SchedulerRun:
     ) -> None:
         self._streams = streams
         self._work = work
-        self._late = late
         self._now = wall_clock
         self._agenda: Agenda[str] = Agenda(wall_clock, clock)
-        self._permits = permits
         self._outages = outages
         self._stop = stop
         self._tasks = tasks
         self._seen: dict[str, _Seen] = {}
         self._worked_on: set[str] = set()
+        self._has_suspect = False
         self._work_ended = Signal()
         self._following = Following(
             journal,
@@ -88,50 +88,88 @@ class SchedulerRun:
 
     async def run(self) -> None:
         """Load the open jobs, then follow all jobs until stopped or cancelled."""
-        self._following.position, job_ids = await self._outages.through(self._streams.open_ids)
-        for job_id in job_ids:
-            await self._look_at(job_id)
+        position, job_ids = await self._outages.through(self._streams.open_ids)
+        jobs, left = await self._outages.through(partial(self._streams.load_many, job_ids, position))
+        for job in jobs:
+            self._remember(job.job_id, job)
         self._tasks.start_soon(self._work_when_due)
+        for job_id in left:
+            await self._reload(job_id)
+        self._following.position = position
         await self._following.run()
         while self._worked_on:
             await self._work_ended.wait()
         self._tasks.cancel_scope.cancel()
 
     async def _note(self, records: Sequence[RecordedEvent[JobEvent]]) -> None:
-        for job_id in dict.fromkeys(record.data.job_id for record in records):
-            await self._look_at(job_id)
+        by_job: dict[str, list[RecordedEvent[JobEvent]]] = {}
+        for record in records:
+            by_job.setdefault(record.data.job_id, []).append(record)
+        for job_id, news in by_job.items():
+            await self._advance(job_id, news)
 
-    async def _look_at(self, job_id: str) -> None:
-        """Load a job and schedule the next work on it."""
-        job = await self._refreshed(job_id)
-        if job is not None and job.problem is not None and not job.cancelled:
-            _logger.error("job %r cannot run here: %s", job_id, job.problem)
-        if job_id in self._worked_on:
-            return
-        due = None if job is None or not self._work.knows(job) else self._due(job)
-        if due is None:
-            self._agenda.discard(job_id)
+    async def _advance(self, job_id: str, records: Sequence[RecordedEvent[JobEvent]]) -> None:
+        """Apply new events to a job. Read its stream only if they do not follow the known ones."""
+        seen = self._seen.get(job_id)
+        if seen is None and not any(isinstance(record.data, JobScheduled) for record in records):
+            return  # the job has ended, and only scheduling opens it again
+        job = await self._streams.advanced(None if seen is None else seen.job, records)
+        if job is not None:
+            self._remember(job_id, job)
+        elif seen is not None and records[0].sequence_number == 1:
+            await self._load_afresh(job_id)
         else:
-            self._agenda.put(job_id, due)
+            await self._reload(job_id)
 
-    def _due(self, job: Job) -> int | None:
-        if job.running is not None:
-            return 0 if job.runner == self._work.runner else self._lease_end(job)
-        return None if job.next_run is None else microseconds_of("next run", job.next_run)
-
-    def _lease_end(self, job: Job) -> int:
-        renewed_at = max(self._seen[job.job_id].at, self._outages.last_at)
-        return renewed_at + int(self._work.lease_seconds * 1_000_000)
-
-    async def _refreshed(self, job_id: str) -> Job | None:
+    async def _reload(self, job_id: str) -> None:
         seen = self._seen.get(job_id)
         known = None if seen is None else seen.job
-        job = await self._outages.through(lambda: self._streams.load(job_id, known))
+        self._remember(job_id, await self._outages.through(lambda: self._streams.load(job_id, known)))
+
+    async def _load_afresh(self, job_id: str) -> None:
+        """Replace the known state: retention may have deleted the stream, whose versions then start again."""
+        seen = self._seen.get(job_id)
+        job = await self._outages.through(partial(self._streams.load, job_id))
+        if self._seen.get(job_id) is seen:  # otherwise a newer event has arrived meanwhile
+            self._seen.pop(job_id, None)
+        if job is not None or job_id not in self._seen:
+            self._remember(job_id, job)
+
+    def _remember(self, job_id: str, job: Job | None) -> None:
+        """Keep a state of a job unless a newer one is known, and plan the next work on it."""
+        seen = self._seen.get(job_id)
+        if job is not None and seen is not None and job.version <= seen.job.version:
+            return
         if job is None or not job.is_open:
             self._seen.pop(job_id, None)
-        elif seen is None or seen.job.version < job.version:
+        else:
             self._seen[job_id] = _Seen(job, self._now())
-        return job
+            if job.problem is not None and not job.cancelled:
+                _logger.error("job %r cannot run here: %s", job_id, job.problem)
+        self._plan(job_id)
+
+    def _plan(self, job_id: str) -> None:
+        seen = self._seen.get(job_id)
+        due = inf if seen is None or job_id in self._worked_on else self._due(seen)
+        if due == inf:
+            self._agenda.discard(job_id)
+        else:
+            self._agenda.put(job_id, int(due))
+
+    def _due(self, seen: _Seen) -> float:
+        """Return when this scheduler should work on a job; infinity: not before the job changes."""
+        job = seen.job
+        if job.running is not None:
+            return max(seen.not_before, self._lease_end(seen) if job.runner not in (self._work.runner, "") else 0)
+        next_run = job.next_run if self._work.knows(job.task) else None
+        return inf if next_run is None else microseconds_of("next run", next_run)
+
+    def _lease_end(self, seen: _Seen) -> int:
+        return max(seen.at, self._outages.last_at) + self._lease
+
+    @property
+    def _lease(self) -> int:
+        return int(self._work.lease_seconds * 1_000_000)
 
     async def _work_when_due(self) -> None:
         while True:
@@ -142,32 +180,57 @@ class SchedulerRun:
 
     async def _work_on(self, job_id: str) -> None:
         try:
-            while not self._stop.requested and await self._step(job_id):
-                pass
+            while self._due_now(job_id) is not None:
+                async with self._work.permits.of(job_id):
+                    if (seen := self._due_now(job_id)) is not None:  # the job may have changed during the wait
+                        await (self._start(seen.job) if seen.job.running is None else self._take_over(job_id))
         finally:
             self._worked_on.discard(job_id)
             self._work_ended.set()
-        await self._look_at(job_id)
+        self._plan(job_id)
 
-    async def _step(self, job_id: str) -> bool:
-        """Do the next step of a job; return whether there may be another one to do now."""
-        async with self._permits.of(job_id):
-            if self._stop.requested:
-                return False
-            job = await self._refreshed(job_id)
-            if job is None:
-                return False
-            if job.running is not None:
-                return await self._resume(job)
-            plan = job.plan(datetime_of(self._now()), self._late)
-            if plan.start is not None:
-                await self._work.start(job, plan.start)
-            elif plan.skip_through is not None:
-                await self._work.skip(job, plan.skip_through)
-            return plan.start is not None or plan.skip_through is not None
+    def _due_now(self, job_id: str) -> _Seen | None:
+        seen = self._seen.get(job_id)
+        return None if seen is None or self._stop.requested or self._due(seen) > self._now() else seen
 
-    async def _resume(self, job: Job) -> bool:
-        if job.runner != self._work.runner and self._now() < self._lease_end(job):
-            return False
-        await self._work.resume(job)
-        return True
+    async def _start(self, job: Job) -> None:
+        """Start or skip the job's next run. If the known state is outdated, the expected version prevents both."""
+        plan, written = job.plan(datetime_of(self._now()), self._work.late), []
+        if plan.start is not None:
+            written = await self._work.start(job, plan.start)
+        elif plan.skip_through is not None:
+            written = await self._work.skip(job, plan.skip_through)
+        if written:
+            await self._advance(job.job_id, written)
+        elif (seen := self._seen.get(job.job_id)) is not None and seen.job is job:
+            await self._load_afresh(job.job_id)
+
+    async def _take_over(self, job_id: str) -> None:
+        """Begin an interrupted run again, give it up, or leave it to other schedulers."""
+        await self._reload(job_id)
+        if (seen := self._due_now(job_id)) is None or (job := seen.job).running is None:
+            return
+        run = await self._outages.through(partial(self._streams.unfinished_run, job))
+        if not await self._work.give_up(job, run):
+            call = run.call or JobCall(job.task, job.data)
+            is_suspect = run.resumptions >= _SUSPECT_RESUMPTIONS
+            not_before = self._now() + self._lease if is_suspect and self._has_suspect else self._turn_for(seen, call)
+            if not_before > self._now():
+                if self._seen.get(job_id) is seen:
+                    self._seen[job_id] = seen._replace(not_before=not_before)
+                return
+            self._has_suspect |= is_suspect
+            try:
+                await self._work.resume(job, run, call if self._work.knows(call.task) else JobCall(job.task, call.data))
+            finally:
+                self._has_suspect &= not is_suspect
+        await self._reload(job_id)
+
+    def _turn_for(self, seen: _Seen, call: JobCall) -> float:
+        """Return from when this scheduler may begin a run again, by the tasks that it knows."""
+        if self._work.knows(call.task):
+            return 0
+        if not self._work.knows(seen.job.task):
+            return inf
+        # The task was renamed. Schedulers with the old one get a lease's time; after a deployment there is none left.
+        return 0 if seen.job.runner == self._work.runner else self._lease_end(seen) + self._lease

@@ -9,8 +9,8 @@
 A job is a stream of events: it is scheduled, and its runs are started and end, or are skipped. A scheduler starts a
 run by appending `JobStarted` behind the last event that it knows (expected version), so only one of several schedulers
 starts it. While the run lasts, its scheduler *renews* it in the journal. A run that was not renewed for `lease_seconds`
-is begun again by another scheduler, with the same `JobRun.id`. A function whose effects must happen once uses this id
-as the id of a command or an event.
+is begun again by another scheduler, with the same `JobRun.id`, task and data. A function whose effects must happen once
+derives the ids of its commands and events from this id.
 
 Invariant: each planned run of a job is started once, or skipped, and never before the wall clock shows its time.
 """
@@ -27,6 +27,7 @@ import anyio
 from anyio.abc import TaskGroup
 from msgspec.structs import replace
 
+from calliope.domain.jobs.attempts import Attempts, JobRun
 from calliope.domain.jobs.events import JobCancelled, JobScheduled, Missed
 from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.outages import JournalOutages
@@ -34,7 +35,7 @@ from calliope.domain.jobs.permits import Permits
 from calliope.domain.jobs.run import SchedulerRun
 from calliope.domain.jobs.schedule import Every, Once, Schedule
 from calliope.domain.jobs.streams import JobStreams
-from calliope.domain.jobs.work import JobRun, JobWork
+from calliope.domain.jobs.work import JobWork, own_run
 from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.stop import STOP_SECONDS, Stop, Work, overlapping, run_work, stoppable
 from calliope.domain.reacting.workers import announced
@@ -67,6 +68,7 @@ class Scheduler:
         lease_seconds: a run that was not renewed for so long is begun again by another scheduler.
         attempts: how often a run is tried before it is recorded as failed.
         backoff: the pauses between attempts.
+        timeout_seconds: an attempt that takes longer is cancelled, and has failed with `TimeoutError`. None: no limit.
         parallelism: how many runs this scheduler has at once, at most.
         stop_seconds: how long leaving `running()` waits for the runs under way, at most.
         runner: names this scheduler. A scheduler that takes over the name of one that has ended continues its runs at
@@ -86,6 +88,7 @@ class Scheduler:
         lease_seconds: float = 30.0,
         attempts: int = 3,
         backoff: Backoff = Backoff(),  # noqa: B008 - it is frozen
+        timeout_seconds: float | None = None,
         parallelism: int = 16,
         stop_seconds: float = STOP_SECONDS,
         runner: str | None = None,
@@ -97,29 +100,28 @@ class Scheduler:
         check_seconds("late_seconds", late_seconds)
         check_seconds("lease_seconds", lease_seconds)
         check_seconds("stop_seconds", stop_seconds)
+        if timeout_seconds is not None:
+            check_seconds("timeout_seconds", timeout_seconds)
         check_count("attempts", attempts)
         check_count("parallelism", parallelism)
         for task, function in (tasks or {}).items():
             check_callable(f"task {task!r}", function)
         self._journal = journal
         self._streams = JobStreams(journal, name)
-        self._late = timedelta(seconds=late_seconds)
         self._parallelism = parallelism
         self._wall_clock = wall_clock
         self._clock = clock
         self._stop_seconds = stop_seconds
         self._outages = JournalOutages(f"scheduler {name!r}", clock, chance, wall_clock)
         self._outages.hide = hiding(lambda: journal.keyring is not None)
-        self._work = JobWork(
+        self._work_with = partial(
+            JobWork,
             self._streams,
             dict(tasks or {}),
             runner or str(uuid4()),
             lease_seconds,
-            attempts,
-            backoff,
-            clock,
-            chance,
-            self._outages,
+            timedelta(seconds=late_seconds),
+            Attempts(attempts, backoff, timeout_seconds, clock, chance, self._outages),
         )
 
     async def schedule(
@@ -169,6 +171,7 @@ class Scheduler:
                 return
             stream = self._streams.new_stream(job_id) if job is None else self._streams.stream_of(job)
             version = foreign if job is None else job.version
+            scheduled = self._streams.with_replaced(scheduled, job)
             try:
                 await stream.persist(scheduled, expected_version=version, event_id=request_id)
             except ExpectedVersionError as error:
@@ -184,16 +187,23 @@ class Scheduler:
         return JobScheduled(job_id, task, schedule, missed, since, data)
 
     async def cancel(self, job_id: str) -> bool:
-        """Start no further runs of a job. Return whether there were any to come. A run under way continues.
+        """Start no further runs of a job. Return whether there were any to come.
+
+        A run under way continues. If it is interrupted, it is recorded as failed and does not begin again, unless it
+        has cancelled its job itself.
 
         After cancellation of the call the job may be cancelled or not.
         """
-        while (job := await self._streams.load(job_id)) is not None and job.will_run:
+        while (job := await self._streams.load(job_id)) is not None:
+            ends_run = job.running is not None and job.run_id != own_run.get()
+            if not job.will_run and not ends_run:
+                break
             try:
-                await self._streams.stream_of(job).persist(JobCancelled(job_id), expected_version=job.version)
+                cancelled = JobCancelled(job_id, ends_run)
+                await self._streams.stream_of(job).persist(cancelled, expected_version=job.version)
             except ExpectedVersionError:
                 continue  # something happened to it meanwhile
-            return True
+            return job.will_run
         return False
 
     async def job(self, job_id: str) -> Job | None:
@@ -202,9 +212,7 @@ class Scheduler:
 
     async def jobs(self) -> list[Job]:
         """Return the jobs that run or will run, in the order of their ids."""
-        _, job_ids = await self._streams.open_ids()
-        jobs = [await self._streams.load(job_id) for job_id in job_ids]
-        return [job for job in jobs if job is not None and job.is_open]
+        return await self._streams.open_jobs()
 
     def running(self) -> AbstractAsyncContextManager[None]:
         """Run jobs during an `async with` block. An error cancels the block and is raised from it.
@@ -219,16 +227,15 @@ class Scheduler:
         await run_work(self._new_work())
 
     def _new_work(self) -> Work:
-        return overlapping(self._journal, partial(self._run, Permits(self._parallelism)))
+        work = self._work_with(Permits(self._parallelism, self._clock), self._wall_clock, self._clock, self._outages)
+        return overlapping(self._journal, partial(self._run, work))
 
-    async def _run(self, permits: Permits, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
+    async def _run(self, work: JobWork, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
         async with announced(self._journal, "job", self.name):
             await SchedulerRun(
                 self._journal,
                 self._streams,
-                self._work,
-                self._late,
-                permits,
+                work,
                 self._wall_clock,
                 self._clock,
                 self._outages,

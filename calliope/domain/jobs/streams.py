@@ -5,11 +5,13 @@ loading it reads that snapshot and the few events after it.
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from calliope.domain.jobs.events import (
+    JobCall,
     JobCancelled,
     JobEvent,
     JobFailed,
@@ -19,7 +21,9 @@ from calliope.domain.jobs.events import (
     JobStarted,
     JobSucceeded,
 )
+from calliope.domain.jobs.history import FailedRun, History, PastRun
 from calliope.domain.jobs.job import Job, job_of
+from calliope.domain.jobs.looking_back import look_back
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.reacting.following import Following
 from calliope.domain.reacting.foreign_events import is_own, own_stream
@@ -78,6 +82,76 @@ class JobStreams:
             found = await self._restored(former)
         return found
 
+    async def load_many(self, job_ids: Collection[str], position: int) -> tuple[list[Job], list[str]]:
+        """Return those jobs that one query finds and that are open at a position, and the ids that need `load`."""
+        missing, left = set(job_ids), list[str]()
+        jobs, newest = list[Job](), dict[str, list[RecordedEvent[JobEvent]]]()
+
+        def take(record: RecordedEvent[JobEvent]) -> bool:
+            job_id = record.data.job_id
+            if job_id not in missing or record.stream_id != self._own.id_of(job_id):
+                return False
+            if record.sequence_number >= SNAPSHOT_EVENTS:  # its snapshot is the shorter way
+                missing.remove(job_id)
+                left.append(job_id)
+                return False
+            newest.setdefault(job_id, []).append(record)
+            if record.sequence_number == 1:
+                missing.remove(job_id)
+                if (job := job_of(reversed(newest.pop(job_id)))) is not None and job.is_open:
+                    jobs.append(job)
+            return True
+
+        await look_back(self._journal, position, _TYPES, JobEvent, missing, take)
+        return jobs, sorted([*missing, *left])
+
+    async def open_jobs(self) -> list[Job]:
+        """Return the jobs that run or will run, in the order of their ids."""
+        position, job_ids = await self.open_ids()
+        jobs, left = await self.load_many(job_ids, position)
+        jobs += [job for job_id in left if (job := await self.load(job_id)) is not None and job.is_open]
+        return sorted(jobs, key=lambda job: job.job_id)
+
+    async def advanced(self, job: Job | None, records: Iterable[RecordedEvent[JobEvent]]) -> Job | None:
+        """Return a job after further records without reading its stream; None if events between them are missing."""
+        saved = 0 if job is None else job.version
+        for record in records:
+            stream_id, version = (job.stream_id, job.version) if job else (self._own.id_of(record.data.job_id), 0)
+            # A first event for a known job may belong to a new stream, if retention has deleted the old one.
+            is_another = record.stream_id != stream_id or record.sequence_number == 1 <= version
+            if is_another or record.sequence_number > version + 1:
+                return None
+            job = job_of([record], job)
+        if job is not None:
+            await self._save_if_due(job, saved)
+        return job
+
+    def with_replaced(self, scheduled: JobScheduled, job: Job | None) -> JobScheduled:
+        """Add the job's present task and data to a change if it has a snapshot, so that its runs can begin again."""
+        if job is None or job.version < SNAPSHOT_EVENTS:
+            return scheduled
+        return replace(scheduled, replaced=JobCall(job.task, job.data))
+
+    async def unfinished_run(self, job: Job) -> PastRun:
+        """Return what the stream says about the run that a job has started. It reads only as far back as necessary."""
+        count = SNAPSHOT_EVENTS
+        while True:
+            run = (await self._history(job, max(job.version - count, 0))).last
+            if (run.id and run.call is not None) or count >= job.version:
+                return run
+            count *= 4
+
+    async def failed_runs(self, job: Job) -> list[FailedRun]:
+        """Return the failed runs of a job that were not repeated since, the oldest first. It reads the whole stream."""
+        return (await self._history(job, 0)).failed
+
+    async def _history(self, job: Job, after: int) -> History:
+        history = History()
+        async for record in self.stream_of(job).records(after, job.version, skip_removed=True):
+            history.add(record)
+        history.end_at(job)
+        return history
+
     async def correlation_of(self, job: Job) -> Any:
         """Return the correlation id with which a single run was scheduled, if any. Repeated runs get their own."""
         for until in range(job.version, 0, -SNAPSHOT_EVENTS) if isinstance(job.schedule, Once) else ():
@@ -122,6 +196,11 @@ class JobStreams:
         """
         stream = own_stream(self._journal, stream_id, JobEvent)
         restored = await stream.restore(Job)
+        if restored.snapshot is None and restored.complete:  # the usual case needs no second read
+            job = job_of(restored.records)
+            if job is not None:
+                await self._save_if_due(job, 0)
+            return job
         if restored.snapshot is None or not restored.records:
             job = job_of(restored.records) or job_of(await stream.records().filter(is_own).take(1).run_collect())
             return None if job is None else await self._with_news(job, 0)
@@ -129,13 +208,14 @@ class JobStreams:
         return await self._with_news(job_of(restored.records, job) or job, job.version)
 
     async def _with_news(self, job: Job, saved: int) -> Job:
-        """Return a job after all events of its stream. Save it if there are many events since version `saved`."""
+        """Return a job after all events of its stream. Its snapshot is that of version `saved`."""
         loaded = await self.stream_of(job).records(after=job.version).run_fold(job, _next)
-        if loaded.version // SNAPSHOT_EVENTS > saved // SNAPSHOT_EVENTS:
-            await self._save(loaded)
+        await self._save_if_due(loaded, saved)
         return loaded
 
-    async def _save(self, job: Job) -> None:
+    async def _save_if_due(self, job: Job, saved: int) -> None:
+        if job.version // SNAPSHOT_EVENTS <= saved // SNAPSHOT_EVENTS:
+            return
         try:
             await self._journal.snapshots.save_snapshot(
                 job.stream_id, job, sequence_number=job.version, keep=SNAPSHOTS_KEPT

@@ -1,8 +1,9 @@
 """`TimerStreams`: finds and loads the timers of a set."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
+from calliope.domain.jobs.looking_back import look_back
 from calliope.domain.jobs.timer_events import TimerCancelled, TimerEvent, TimerFired, TimerSet
 from calliope.domain.reacting.foreign_events import is_own, own_stream
 from calliope.domain.reacting.own_streams import OwnStreams
@@ -61,6 +62,21 @@ class TimerStreams:
         if not is_own(records[-1]):
             records = await stream.records(skip_removed=True).run_collect() or records
         return TimerState(stream, records[-1].sequence_number, next(filter(is_own, reversed(records)), None))
+
+    async def last_of_many(self, timer_ids: Collection[str], until: int) -> tuple[list[RecordedEvent[Any]], list[str]]:
+        """Return the last events up to a position that one query finds, and the ids of the timers that need `state`."""
+        missing, found = set(timer_ids), list[RecordedEvent[Any]]()
+
+        def take(record: RecordedEvent[TimerEvent]) -> bool:
+            timer_id = record.data.timer_id
+            if timer_id not in missing or not self._own.is_named(record.stream_id, timer_id):
+                return False
+            missing.remove(timer_id)
+            found.append(record)
+            return True
+
+        await look_back(self._journal, until, _TYPES, TimerEvent, missing, take)
+        return found, sorted(missing)
 
     async def state_at(self, record: RecordedEvent[Any]) -> TimerState:
         """Return the state of a timer at the time when `record` was its last event."""

@@ -132,9 +132,12 @@ class Timers:
         )
         with single_error():
             async with announced(self._journal, "timer", self.name), anyio.create_task_group() as tasks:
-                for timer_id in await self._outages.through(following.load):
-                    await self._outages.through(partial(self._take_up, timer_id))
+                open_ids = await self._outages.through(following.load)
+                found, left = await self._outages.through(partial(streams.last_of_many, open_ids, following.position))
+                await self._note(found)
                 tasks.start_soon(self._fire_when_due)
+                for timer_id in left:
+                    await self._outages.through(partial(self._take_up, timer_id))
                 await following.run()
 
     async def _take_up(self, timer_id: str) -> None:

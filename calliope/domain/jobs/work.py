@@ -1,50 +1,47 @@
-"""`JobWork`: executes one run of a job: claims it, renews it, repeats it after errors, and records how it ended."""
+"""`JobWork`: executes one run of a job: claims it, renews it, and records how it ended."""
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
-from datetime import datetime
-from typing import Any
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from contextvars import ContextVar
+from datetime import datetime, timedelta
 
 import anyio
 
 from calliope.context import with_metadata
-from calliope.domain.jobs.events import JobEvent, JobFailed, JobRenewed, JobSkipped, JobStarted, JobSucceeded
+from calliope.domain.jobs.attempts import Attempts, JobFunction
+from calliope.domain.jobs.attempts import JobRun as JobRun  # this module is its public import path
+from calliope.domain.jobs.events import JobCall, JobEvent, JobFailed, JobRenewed, JobSkipped, JobStarted
+from calliope.domain.jobs.history import PastRun
 from calliope.domain.jobs.job import Job
+from calliope.domain.jobs.permits import Permits
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.reacting.delivering import derived_id
-from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgres_away
-from calliope.domain.reacting.parked import in_words
-from calliope.domain.reacting.user_calls import finish
-from calliope.domain.unshared import unshared
-from calliope.errors import ExpectedVersionError
-from calliope.flow import Backoff, Clock
-from calliope.flow.clock import check_clock
+from calliope.domain.reacting.outages import Outages
+from calliope.errors import CalliopeError, ExpectedVersionError
+from calliope.events.recorded_event import RecordedEvent
+from calliope.flow import Clock
+from calliope.runtime.instants import MicrosecondClock, datetime_of
 from calliope.runtime.tracing import span
 
 RENEWALS_PER_LEASE = 3
 """How often a run is renewed within `lease_seconds`, after which another scheduler would take it over."""
 
+RESUMPTIONS_MAX = 10
+"""How often a run begins again after its program was killed. After one more kill it is recorded as failed."""
+
+STANDSTILL_FACTOR = 60
+"""A scheduler reports that it can start no run after so many times `late_seconds`. Shorter waits are a usual queue."""
+
+_LAST_WRITE_SECONDS = 1.0
+
+own_run: ContextVar[str | None] = ContextVar("own_run", default=None)
+"""The `Job.run_id` of the run whose function is executing."""
+
+Written = list[RecordedEvent[JobEvent]]
+"""The events that a step has appended; none if the job had changed meanwhile."""
+
 _logger = logging.getLogger(__name__)
-
-
-@dataclass(frozen=True)
-class JobRun:
-    """One run of a job. The job's function gets it as its argument.
-
-    Attributes:
-        id: identifies this run. It stays the same when the run is repeated or started again.
-        job_id: the job.
-        planned: when the run was due.
-        attempt: the number of this attempt: 1, 2 …
-        data: a copy of the job's data.
-    """
-
-    id: str
-    job_id: str
-    planned: datetime
-    attempt: int
-    data: Any
 
 
 class JobWork:
@@ -55,120 +52,167 @@ class JobWork:
         tasks: the functions, by name.
         runner: the name of this scheduler.
         lease_seconds: how long a run may go without being renewed.
-        attempts: how often a run is tried.
-        backoff: the pauses between attempts.
+        late: how long after its time a run counts as missed.
+        attempts: calls the functions.
+        permits: limit the jobs that are worked on at the same time.
+        wall_clock: the clock that schedules refer to.
         clock: measures the pauses.
-        chance: returns random numbers from 0 to 1.
         outages: waits while the journal is unavailable.
     """
 
     def __init__(
         self,
         streams: JobStreams,
-        tasks: Mapping[str, Callable[[JobRun], Awaitable[object]]],
+        tasks: Mapping[str, JobFunction],
         runner: str,
         lease_seconds: float,
-        attempts: int,
-        backoff: Backoff,
+        late: timedelta,
+        attempts: Attempts,
+        permits: Permits,
+        wall_clock: MicrosecondClock,
         clock: Clock,
-        chance: Callable[[], float],
         outages: Outages,
     ) -> None:
-        check_clock(clock)
         self.runner = runner
         self.lease_seconds = lease_seconds
+        self.late = late
+        self.permits = permits
         self._streams = streams
         self._tasks = tasks
         self._attempts = attempts
-        self._backoff = backoff
+        self._now: Callable[[], datetime] = lambda: datetime_of(wall_clock())
         self._clock = clock
-        self._chance = chance
         self._outages = outages
 
-    def knows(self, job: Job) -> bool:
-        """Return whether this program has the job's function."""
-        return job.task in self._tasks
+    def knows(self, task: str) -> bool:
+        """Return whether this program has the function of a task."""
+        return task in self._tasks
 
-    async def start(self, job: Job, planned: datetime) -> None:
-        """Start a planned run, unless the job has changed meanwhile."""
+    async def start(self, job: Job, planned: datetime) -> Written:
+        """Start a planned run, and return when it has ended."""
         # With the time, because the versions of a job start again after its stream was deleted.
         run_id = derived_id(self._streams.name, job.job_id, job.version, planned)
-        started = JobStarted(job.job_id, run_id, planned, self.runner)
-        if await self._appended(job, started):
-            await self._run(job, run_id, planned)
+        started = await self._appended(job, JobStarted(job.job_id, run_id, planned, self.runner))
+        if not started:
+            return []
+        return started + await self._run(job, run_id, job.task, JobRun(run_id, job.job_id, planned, 1, job.data))
 
-    async def resume(self, job: Job) -> None:
-        """Start a run again that another scheduler left unfinished, unless the job has changed meanwhile."""
-        if job.running is not None and job.run_id is not None:
-            renewed = JobRenewed(job.job_id, self.runner)
-            if await self._appended(job, renewed):
-                await self._run(job, job.run_id, job.running)
+    async def resume(self, job: Job, run: PastRun, call: JobCall) -> None:
+        """Begin the job's unfinished run again, and return when it has ended."""
+        assert job.running is not None
+        assert job.run_id is not None
+        resumptions = run.resumptions + bool(job.runner)  # a repetition that an operator wants has had no runner yet
+        if not await self._appended(job, JobRenewed(job.job_id, self.runner, resumptions)):
+            return
+        again = JobRun(run.id or job.run_id, job.job_id, job.running, 1, call.data)
+        try:
+            await self._run(job, job.run_id, call.task, again)
+        except anyio.get_cancelled_exc_class():
+            await self._note_clean_stop(job, run.resumptions)
+            raise
 
-    async def skip(self, job: Job, through: datetime) -> None:
-        """Skip missed runs, unless the job has changed meanwhile."""
-        await self._appended(job, JobSkipped(job.job_id, through))
+    async def give_up(self, job: Job, run: PastRun) -> bool:
+        """Record the job's unfinished run as failed if it must not begin again; return whether that is so."""
+        assert job.running is not None
+        assert job.run_id is not None
+        if run.is_cancelled:
+            error = "the run was interrupted, and does not begin again because the job was cancelled"
+        elif run.resumptions >= RESUMPTIONS_MAX:
+            error = f"the run was interrupted {run.resumptions + 1} times; it may be what ends its program"
+        else:
+            return False
+        failed = JobFailed(job.job_id, job.running, error, run.resumptions + 1)
+        if await self._appended(job, failed, _end_id(job.run_id)):
+            _logger.warning("job %r failed: %s", job.job_id, error)
+        return True
 
-    async def _appended(self, job: Job, event: JobEvent) -> bool:
-        """Append an event; return False if the job has another new event.
+    async def skip(self, job: Job, through: datetime) -> Written:
+        """Skip missed runs."""
+        return await self._appended(job, JobSkipped(job.job_id, through))
+
+    async def _appended(self, job: Job, event: JobEvent, event_id: str | None = None) -> Written:
+        """Append an event, unless the job has another new event.
 
         That can be this very event, if the journal became unavailable while it was written. The caller then loads the
         job and finds itself as its runner.
         """
         stream = self._streams.stream_of(job)
         try:
-            await self._outages.through(lambda: stream.persist(event, expected_version=job.version))
+            reply = await self._outages.through(
+                lambda: stream.persist(event, expected_version=job.version, event_id=event_id)
+            )
         except ExpectedVersionError:
-            return False
-        return True
+            return []
+        return list(reply.records)
 
-    async def _run(self, job: Job, run_id: str, planned: datetime) -> None:
+    async def _run(self, job: Job, run_id: str, task: str, run: JobRun) -> Written:
+        written: Written = []
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._renew, job, run_id, tasks.cancel_scope)
             origin = await self._outages.through(lambda: self._streams.correlation_of(job))
-            with with_metadata(correlation_id=origin or run_id), span("run", {}, job=job.job_id, task=job.task):
-                ended = await self._tried(job, run_id, planned)
-            stream, event_id = self._streams.stream_of(job), derived_id(run_id, "ended")
-            await self._outages.through(lambda: stream.persist(ended, event_id=event_id))
-            tasks.cancel_scope.cancel()
-
-    async def _tried(self, job: Job, run_id: str, planned: datetime) -> JobEvent:
-        function, attempt = self._tasks[job.task], 1
-        database = Outages(f"job {job.job_id!r}", self._clock.sleep, self._chance, hide=self._outages.hide)
-        while True:
+            token = own_run.set(run_id)
             try:
-                await finish(function(JobRun(run_id, job.job_id, planned, attempt, unshared(job.data))))
-            except Exception as error:
-                if is_journal_away(error):  # the function is not to blame, so this is not an attempt
-                    await self._outages.wait(error)
-                    continue
-                if is_postgres_away(error):
-                    await database.wait(error)
-                    continue
-                error = self._outages.hide(error)
-                _logger.warning("job %r failed, attempt %d of %d", job.job_id, attempt, self._attempts, exc_info=error)
-                if attempt == self._attempts:
-                    return JobFailed(job.job_id, planned, in_words(error), attempt)
-                await self._clock.sleep(self._backoff.pause_seconds(attempt, self._chance()))
-                attempt += 1
-            else:
-                database.over()
-                return JobSucceeded(job.job_id, planned)
+                with with_metadata(correlation_id=origin or run.id), span("run", {}, job=job.job_id, task=task):
+                    ended = await self._attempts.outcome(self._tasks[task], run)
+            finally:
+                own_run.reset(token)
+            stream = self._streams.stream_of(job)
+            written += (await self._outages.through(lambda: stream.persist(ended, event_id=_end_id(run_id)))).records
+            tasks.cancel_scope.cancel()
+        return written
+
+    async def _note_clean_stop(self, job: Job, resumptions: int) -> None:
+        """Take back the count of a resumption, so that many deployments do not fail a long run.
+
+        A stop must not wait for an unavailable journal. The resumption then counts.
+        """
+        with anyio.move_on_after(_LAST_WRITE_SECONDS, shield=True), suppress(CalliopeError):
+            now = await self._streams.load(job.job_id, job)
+            if now is not None and (now.run_id, now.runner) == (job.run_id, self.runner):
+                renewed = JobRenewed(job.job_id, self.runner, resumptions)
+                await self._streams.stream_of(now).persist(renewed, expected_version=now.version)
 
     async def _renew(self, job: Job, run_id: str, running: anyio.CancelScope) -> None:
         """Renew the run again and again. If another scheduler has taken it over, stop it here."""
         known: Job | None = job
+        begun, is_reported = self._now(), False
         while True:
             await self._clock.sleep(self.lease_seconds / RENEWALS_PER_LEASE)
             known = await self._loaded(job, known)
             while known is not None and not await self._renewed(known, run_id, running):
                 known = await self._loaded(job, known)
+            if known is not None and not running.cancel_called:
+                is_reported = is_reported or self._report_holdup(known, begun)
+                self.permits.report_standstill(STANDSTILL_FACTOR * self.late.total_seconds())
+
+    def _report_holdup(self, job: Job, begun: datetime) -> bool:
+        """Log if the job misses a run because the present one has not ended; return whether it does."""
+        if (due := job.next_run) is None:
+            return False
+        if due < begun:  # it was late already, so the present run is not to blame
+            due = job.schedule.next_after(begun) or begun
+        if self._now() - due <= self.late:
+            return False
+        _logger.warning(
+            "job %r has missed its run of %s, because the run that began at %s has not ended."
+            " If it hangs, give the scheduler timeout_seconds",
+            job.job_id,
+            due.isoformat(timespec="seconds"),
+            begun.isoformat(timespec="seconds"),
+        )
+        return True
 
     async def _loaded(self, job: Job, known: Job | None) -> Job | None:
         return await self._outages.through(lambda: self._streams.load(job.job_id, known))
 
     async def _renewed(self, job: Job, run_id: str, running: anyio.CancelScope) -> bool:
         if job.run_id == run_id and job.runner == self.runner:
-            return await self._appended(job, JobRenewed(job.job_id, self.runner))
+            return bool(await self._appended(job, JobRenewed(job.job_id, self.runner)))
         _logger.warning("another scheduler continues run %s of job %r, so it is stopped here", run_id, job.job_id)
         running.cancel()
         return True
+
+
+def _end_id(run_id: str) -> str:
+    """Return the event id of a run's end. A scheduler that lost its lease unawares then cannot end a later run."""
+    return derived_id(run_id, "ended")

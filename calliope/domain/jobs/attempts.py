@@ -1,0 +1,113 @@
+"""`Attempts`: calls the function of a run until it succeeds, or has failed too often."""
+
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any
+
+import anyio
+
+from calliope.domain.jobs.events import JobFailed, JobSucceeded
+from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgres_away
+from calliope.domain.reacting.parked import in_words
+from calliope.domain.reacting.user_calls import finish
+from calliope.domain.unshared import unshared
+from calliope.flow import Backoff, Clock
+
+_logger = logging.getLogger("calliope.domain.jobs.work")  # programs may have configured this name
+
+
+@dataclass(frozen=True)
+class JobRun:
+    """One run of a job. The job's function gets it as its argument.
+
+    Attributes:
+        id: identifies this run. It stays the same when the run is repeated or started again.
+        job_id: the job.
+        planned: when the run was due.
+        attempt: the number of this attempt: 1, 2 …
+        data: a copy of the data that the job had when the run first began.
+    """
+
+    id: str
+    job_id: str
+    planned: datetime
+    attempt: int
+    data: Any
+
+
+JobFunction = Callable[[JobRun], Awaitable[object]]
+
+
+@dataclass(frozen=True)
+class Attempts:
+    """How a scheduler tries a run.
+
+    Attributes:
+        count: how often a run is tried.
+        backoff: the pauses between attempts.
+        timeout_seconds: after how long an attempt is cancelled; None: never.
+        clock: measures the pauses and the timeout.
+        chance: returns random numbers from 0 to 1.
+        outages: waits while the journal is unavailable.
+    """
+
+    count: int
+    backoff: Backoff
+    timeout_seconds: float | None
+    clock: Clock
+    chance: Callable[[], float]
+    outages: Outages
+
+    async def outcome(self, function: JobFunction, run: JobRun) -> JobSucceeded | JobFailed:
+        """Try a run, and return the event that says how it ended."""
+        database = Outages(f"job {run.job_id!r}", self.clock.sleep, self.chance, hide=self.outages.hide)
+        while True:
+            try:
+                await self._call(function, replace(run, data=unshared(run.data)))
+            except Exception as error:
+                if is_journal_away(error):  # the function is not to blame, so this is not an attempt
+                    await self.outages.wait(error)
+                    continue
+                if is_postgres_away(error):
+                    await database.wait(error)
+                    continue
+                error = self.outages.hide(error)
+                _logger.warning("job %r failed, attempt %d of %d", run.job_id, run.attempt, self.count, exc_info=error)
+                if run.attempt == self.count:
+                    return JobFailed(run.job_id, run.planned, in_words(error), run.attempt)
+                await self.clock.sleep(self.backoff.pause_seconds(run.attempt, self.chance()))
+                run = replace(run, attempt=run.attempt + 1)
+            else:
+                database.over()
+                return JobSucceeded(run.job_id, run.planned)
+
+    async def _call(self, function: JobFunction, run: JobRun) -> None:
+        if self.timeout_seconds is None:
+            await finish(function(run))
+            return
+        call, error = anyio.CancelScope(), None
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._cancel_late, call, run, self.timeout_seconds)
+            try:
+                with call:
+                    await finish(function(run))
+            except Exception as raised:  # the task group would wrap it
+                error = raised
+            tasks.cancel_scope.cancel()
+        if error is not None:
+            raise error
+        if call.cancelled_caught:
+            raise TimeoutError(f"the attempt took longer than timeout_seconds ({self.timeout_seconds:g})")
+
+    async def _cancel_late(self, call: anyio.CancelScope, run: JobRun, seconds: float) -> None:
+        await self.clock.sleep(seconds)
+        call.cancel()
+        await self.clock.sleep(seconds)
+        _logger.warning(
+            "job %r was cancelled after timeout_seconds (%g), but its function has not returned."
+            " A function in a thread cannot be interrupted; give its own calls a timeout",
+            run.job_id,
+            seconds,
+        )

@@ -1,5 +1,6 @@
 """`calliope jobs`: shows the jobs, runs or timers of a journal; starts, repeats or cancels one."""
 
+import re
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -14,7 +15,7 @@ from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.scheduler import Scheduler
 from calliope.domain.jobs.timers import Timers
-from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
+from calliope.domain.reacting.own_streams import NAME_BYTES_MAX, reserved_name
 from calliope.errors import CalliopeError
 from calliope.inspection.jobs import (
     EndedRun,
@@ -29,6 +30,7 @@ from calliope.inspection.jobs import (
     timers_of,
 )
 from calliope.journal import Journal
+from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from replication.commands.journals import chosen, existing, journal_option
 from replication.commands.output import Listing, echo, format_option
 from replication.complaints import printable
@@ -149,7 +151,7 @@ async def _cancel(name: str, journal: Journal) -> None:
 
 
 async def _cancel_timer(name: str, journal: Journal) -> None:
-    for timers, timer_id in _splits(name):
+    for timers, timer_id in _splits("timer", name):
         if await Timers(journal, timers).cancel(timer_id):
             echo(f"{printable(name)} is cancelled")
             return
@@ -157,17 +159,22 @@ async def _cancel_timer(name: str, journal: Journal) -> None:
 
 
 async def _job_named(name: str, journal: Journal) -> tuple[str, Job]:
-    for scheduler, job_id in _splits(name):
+    for scheduler, job_id in _splits("job", name):
         if (job := await Scheduler(journal, scheduler).job(job_id)) is not None:
             return scheduler, job
     raise CalliopeError(f"there is no job {name!r}; `calliope jobs` lists them")
 
 
-def _splits(name: str) -> Iterator[tuple[str, str]]:
-    """Yield each way to read `SET:ID`, because both parts may contain colons."""
-    for index, character in enumerate(name):
-        if character == ":" and 0 < len(name[:index].encode(errors="replace")) <= NAME_BYTES_MAX:
-            yield name[:index], name[index + 1 :]
+def _splits(kind: str, name: str) -> Iterator[tuple[str, str]]:
+    """Yield each way to read `SET:ID` that can name a job or a timer. Both parts may contain colons."""
+    for colon in re.finditer(":", name):
+        set_name, own_id = name[: colon.start()], name[colon.end() :]
+        try:
+            checked_text("name", set_name, NAME_BYTES_MAX)
+            checked_text("stream id", f"{reserved_name(kind, set_name)}:{own_id}", STREAM_ID_BYTES_MAX)
+        except ValueError:
+            continue
+        yield set_name, own_id
 
 
 def _cells(known: KnownJob) -> list[str]:

@@ -1,18 +1,21 @@
 """Stories in which `size` other things are stored, which must not make a call more expensive."""
 
 import asyncio
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from itertools import count, islice
 
 from calliope.domain import (
     Complete,
+    JobSucceeded,
+    Once,
     ParkedEvents,
+    Scheduler,
     SetDeadline,
     Timers,
 )
 from crdts import GCounter
 from replication.keys.expiry_times import register_of
-from tests.growth.bench import quiet
+from tests.growth.bench import FLOORS, Cost, quiet
 from tests.growth.parts import (
     DAY,
     Added,
@@ -113,8 +116,38 @@ async def stored_timers(bench, size):
     await fill(lambda number: timers.set(f"t{number}", after=DAY), size)
     await fire(timers, "first")
     timers = await bench.restarted(opened, lambda timers: fire(timers, "start"))
+    count_reads_of_start(bench)
     await bench.each("set and fire", lambda number: fire(timers, number))
     await bench.idle()
+
+
+async def stored_jobs(bench, size):
+    async def opened():
+        journal = await bench.enter(bench.journal())
+        scheduler = Scheduler(journal, "jobs", {"nothing": lambda _: None})
+        await bench.enter(scheduler.running())
+        return journal, scheduler
+
+    async def run(parts, number):
+        journal, scheduler = parts
+        head = await journal.head()
+        await scheduler.schedule(f"now{number}", "nothing", Once(datetime.now(UTC)))
+        await journal.live_records(head, types=JobSucceeded).run_first()
+
+    parts = await opened()
+    await fill(lambda number: parts[1].schedule(f"j{number}", "nothing", Once(datetime.now(UTC) + DAY)), size)
+    await run(parts, "first")
+    parts = await bench.restarted(opened, lambda parts: run(parts, "start"))
+    count_reads_of_start(bench)
+    await bench.each("schedule and run", lambda number: run(parts, number))
+    await bench.idle()
+
+
+def count_reads_of_start(bench):
+    """A start must see all that is pending, but in pages, and not with a read for each."""
+    reads = sum(calls for name, calls in bench.costs["start"].functions.items() if "ReadLane.submit" in name)
+    assert reads, "the reads were not counted"
+    bench.costs["reads of a start"] = Cost({"calls": max(reads, FLOORS["calls"])})
 
 
 async def stored_sagas(is_parked, bench, size):

@@ -26,7 +26,8 @@ async def repeat(streams: JobStreams, job: Job, failed: FailedRun) -> None:
         raise CalliopeError(f"the run of job {job_id!r} cannot be repeated: retention has deleted how it began")
     events: list[JobEvent] = []
     if not job.is_open:  # schedulers look at an ended job only after it is scheduled again
-        events.append(JobScheduled(job_id, job.task, job.schedule, job.missed, job.since, job.data))
+        unchanged = JobScheduled(job_id, job.task, job.schedule, job.missed, job.since, job.data)
+        events.append(streams.with_replaced(unchanged, job))
         if job.cancelled:
             events.append(JobCancelled(job_id))
     # The end of a run is stored once for each `run_id`, so the repetition needs its own.

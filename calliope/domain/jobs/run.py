@@ -1,16 +1,17 @@
 """`SchedulerRun`: one run of a scheduler, from its start to its cancellation."""
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from anyio.abc import TaskGroup
 
 from calliope.domain.jobs.events import JobCall, JobEvent, JobScheduled
 from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.outages import JournalOutages
+from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.streams import JobStreams
 from calliope.domain.jobs.work import RESUMPTIONS_MAX, JobWork
 from calliope.domain.reacting.agenda import Agenda
@@ -33,10 +34,18 @@ _logger = logging.getLogger(__name__)
 
 
 class _Seen(NamedTuple):
-    """A job, when its last change was seen, and until when this scheduler leaves its interrupted run to others."""
+    """What a scheduler knows of an open job.
+
+    Attributes:
+        job: its state.
+        at: when its last change was seen.
+        metadata: that of its last event, if that event scheduled it and was seen. It saves a read at the next start.
+        not_before: until when this scheduler leaves the job's interrupted run to others.
+    """
 
     job: Job
     at: int
+    metadata: Mapping[str, Any] | None = None
     not_before: float = 0
 
 
@@ -115,7 +124,9 @@ class SchedulerRun:
             return  # the job has ended, and only scheduling opens it again
         job = await self._streams.advanced(None if seen is None else seen.job, records)
         if job is not None:
-            self._remember(job_id, job)
+            last = records[-1]
+            is_just_scheduled = isinstance(last.data, JobScheduled) and last.sequence_number == job.version
+            self._remember(job_id, job, last.metadata if is_just_scheduled else None)
         elif seen is not None and records[0].sequence_number == 1:
             await self._load_afresh(job_id)
         else:
@@ -135,7 +146,7 @@ class SchedulerRun:
         if job is not None or job_id not in self._seen:
             self._remember(job_id, job)
 
-    def _remember(self, job_id: str, job: Job | None) -> None:
+    def _remember(self, job_id: str, job: Job | None, metadata: Mapping[str, Any] | None = None) -> None:
         """Keep a state of a job unless a newer one is known, and plan the next work on it."""
         seen = self._seen.get(job_id)
         if job is not None and seen is not None and job.version <= seen.job.version:
@@ -143,7 +154,7 @@ class SchedulerRun:
         if job is None or not job.is_open:
             self._seen.pop(job_id, None)
         else:
-            self._seen[job_id] = _Seen(job, self._now())
+            self._seen[job_id] = _Seen(job, self._now(), metadata)
             if job.problem is not None and not job.cancelled:
                 _logger.error("job %r cannot run here: %s", job_id, job.problem)
         self._plan(job_id)
@@ -183,7 +194,7 @@ class SchedulerRun:
             while self._due_now(job_id) is not None:
                 async with self._work.permits.of(job_id):
                     if (seen := self._due_now(job_id)) is not None:  # the job may have changed during the wait
-                        await (self._start(seen.job) if seen.job.running is None else self._take_over(job_id))
+                        await (self._start(seen) if seen.job.running is None else self._take_over(job_id))
         finally:
             self._worked_on.discard(job_id)
             self._work_ended.set()
@@ -193,17 +204,24 @@ class SchedulerRun:
         seen = self._seen.get(job_id)
         return None if seen is None or self._stop.requested or self._due(seen) > self._now() else seen
 
-    async def _start(self, job: Job) -> None:
+    async def _start(self, seen: _Seen) -> None:
         """Start or skip the job's next run. If the known state is outdated, the expected version prevents both."""
+        job = seen.job
         plan, written = job.plan(datetime_of(self._now()), self._work.late), []
         if plan.start is not None:
-            written = await self._work.start(job, plan.start)
+            written = await self._work.start(job, plan.start, await self._origin(seen))
         elif plan.skip_through is not None:
             written = await self._work.skip(job, plan.skip_through)
         if written:
             await self._advance(job.job_id, written)
-        elif (seen := self._seen.get(job.job_id)) is not None and seen.job is job:
+        elif self._seen.get(job.job_id) is seen:
             await self._load_afresh(job.job_id)
+
+    async def _origin(self, seen: _Seen) -> Any:
+        """Return the correlation id with which a one-time job was scheduled, if any."""
+        if seen.metadata is not None and isinstance(seen.job.schedule, Once):
+            return seen.metadata.get("correlation_id")
+        return await self._outages.through(partial(self._streams.correlation_of, seen.job))
 
     async def _take_over(self, job_id: str) -> None:
         """Begin an interrupted run again, give it up, or leave it to other schedulers."""

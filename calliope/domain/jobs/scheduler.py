@@ -161,8 +161,10 @@ class Scheduler:
         if not isinstance(schedule, Schedule):
             raise TypeError(f"schedule must be Once, Every or Cron, not {schedule!r}")
         foreign = 0  # the number of events in a stream that has no job yet
+        is_new = isinstance(schedule, Once) and await self._streams.may_be_new(job_id)
         while True:
-            job = await self._streams.load(job_id)
+            # Most one-time jobs are new. Their write shows that, so they need no read.
+            job, is_new = None if is_new else await self._streams.load(job_id), False
             if job is not None and job.follows(schedule):
                 scheduled = JobScheduled(job_id, task, job.schedule, missed, job.since, data)
             else:

@@ -33,6 +33,7 @@ from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
 from calliope.journal import Journal
+from calliope.limits import PAYLOAD_BYTES_MAX
 from calliope.streams.event_stream import EventStream
 
 SNAPSHOT_EVENTS = 64
@@ -82,6 +83,10 @@ class JobStreams:
             found = await self._restored(former)
         return found
 
+    async def may_be_new(self, job_id: str) -> bool:
+        """Return whether no stream with an old id holds the job, so that `new_stream` may get its first event."""
+        return await self._own.former(job_id) is None
+
     async def load_many(self, job_ids: Collection[str], position: int) -> tuple[list[Job], list[str]]:
         """Return those jobs that one query finds and that are open at a position, and the ids that need `load`."""
         missing, left = set(job_ids), list[str]()
@@ -129,6 +134,8 @@ class JobStreams:
     def with_replaced(self, scheduled: JobScheduled, job: Job | None) -> JobScheduled:
         """Add the job's present task and data to a change if it has a snapshot, so that its runs can begin again."""
         if job is None or job.version < SNAPSHOT_EVENTS:
+            return scheduled
+        if len(ascii((scheduled.data, job.data))) > PAYLOAD_BYTES_MAX // 2:  # both might not fit into one event
             return scheduled
         return replace(scheduled, replaced=JobCall(job.task, job.data))
 

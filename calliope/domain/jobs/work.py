@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import datetime, timedelta
+from typing import Any
 
 import anyio
 
@@ -88,14 +89,16 @@ class JobWork:
         """Return whether this program has the function of a task."""
         return task in self._tasks
 
-    async def start(self, job: Job, planned: datetime) -> Written:
-        """Start a planned run, and return when it has ended."""
+    async def start(self, job: Job, planned: datetime, origin: Any) -> Written:
+        """Start a planned run, and return when it has ended. `origin` is its correlation id; None: its own id."""
         # With the time, because the versions of a job start again after its stream was deleted.
         run_id = derived_id(self._streams.name, job.job_id, job.version, planned)
         started = await self._appended(job, JobStarted(job.job_id, run_id, planned, self.runner))
         if not started:
             return []
-        return started + await self._run(job, run_id, job.task, JobRun(run_id, job.job_id, planned, 1, job.data))
+        return started + await self._run(
+            job, run_id, job.task, JobRun(run_id, job.job_id, planned, 1, job.data), origin
+        )
 
     async def resume(self, job: Job, run: PastRun, call: JobCall) -> None:
         """Begin the job's unfinished run again, and return when it has ended."""
@@ -106,7 +109,8 @@ class JobWork:
             return
         again = JobRun(run.id or job.run_id, job.job_id, job.running, 1, call.data)
         try:
-            await self._run(job, job.run_id, call.task, again)
+            origin = await self._outages.through(lambda: self._streams.correlation_of(job))
+            await self._run(job, job.run_id, call.task, again, origin)
         except anyio.get_cancelled_exc_class():
             await self._note_clean_stop(job, run.resumptions)
             raise
@@ -145,11 +149,10 @@ class JobWork:
             return []
         return list(reply.records)
 
-    async def _run(self, job: Job, run_id: str, task: str, run: JobRun) -> Written:
+    async def _run(self, job: Job, run_id: str, task: str, run: JobRun, origin: Any) -> Written:
         written: Written = []
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._renew, job, run_id, tasks.cancel_scope)
-            origin = await self._outages.through(lambda: self._streams.correlation_of(job))
             token = own_run.set(run_id)
             try:
                 with with_metadata(correlation_id=origin or run.id), span("run", {}, job=job.job_id, task=task):

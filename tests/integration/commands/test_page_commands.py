@@ -13,7 +13,17 @@ import anyio
 import pytest
 
 from calliope import Journal
-from calliope.domain import AtLeastOnce, Every, JournalOffsets, Projection, Scheduler, Timers
+from calliope.domain import (
+    AtLeastOnce,
+    Every,
+    JobRun,
+    JobSucceeded,
+    JournalOffsets,
+    Once,
+    Projection,
+    Scheduler,
+    Timers,
+)
 from calliope.domain.jobs.events import JobFailed
 from calliope.inspection import jobs
 from tests.integration.commands.test_parked_command import calliope
@@ -95,6 +105,58 @@ def test_timers_and_ended_runs_are_listed(party: Path) -> None:
     timer = json.loads(calliope("jobs", party, "--show", "timers", "--format", "jsonl").stdout)
     assert timer == {"name": "reminders", "timer_id": "tea", "due": "2030-01-01T08:00:00Z"}
     assert calliope("jobs", party, "--show", "runs", "--run", "office:daily").exit_code == 2
+
+
+def test_jobs_and_timers_are_cancelled(party: Path) -> None:
+    async def main() -> None:
+        async with Journal.open(party) as journal:
+            await Timers(journal, "eu:reminders").set("tea:green", at=datetime(2030, 1, 1, tzinfo=UTC))
+
+    anyio.run(main)
+    for option, name, shown in (
+        ("--cancel", "office:daily", "jobs"),
+        ("--cancel-timer", "eu:reminders:tea:green", "timers"),
+    ):
+        assert name in calliope("jobs", party, "--show", shown).stdout
+        assert calliope("jobs", party, option, name).stdout == f"{name} is cancelled\n"
+        assert calliope("jobs", party, "--show", shown).stdout == ""
+        for wrong in (name, "office", ":", "office:", "office:" + "x" * 600):
+            refused = calliope("jobs", party, option, wrong)
+            assert (refused.exit_code, refused.stderr.count("\n")) == (1, 1)
+    assert calliope("jobs", party, "--cancel", "office:daily", "--run", "office:daily").exit_code == 2
+
+
+def test_every_failed_run_is_listed_and_can_be_repeated(party: Path) -> None:
+    morning, runs = datetime(2020, 1, 1, 8, tzinfo=UTC), list[JobRun]()
+
+    async def renew(run: JobRun) -> None:
+        runs.append(run)
+        if len(runs) <= 15:
+            raise OSError("no gateway")
+
+    async def work(outcome: type, count: int) -> None:
+        async with Journal.open(party, durability="relaxed") as journal:
+            scheduler = Scheduler(journal, "billing", {"renew": renew}, attempts=1)
+            for number in range(15):
+                await scheduler.schedule(str(number), "renew", Once(morning), data=number)
+            async with scheduler.running():
+                await journal.live_records(types=outcome, prefix="calliope:job:billing:").take(count).run_drain()
+
+    anyio.run(work, JobFailed, 15)
+    assert calliope("jobs", party, "--show", "runs").stdout.count("failed with OSError: no gateway") == 15
+    assert calliope("jobs", party, "--run", "billing:3").exit_code == 0
+    assert calliope("jobs", party, "--retry", "billing:4", "--planned", "2020-01-01T09:00+01:00").stdout == (
+        "billing:4 will repeat its run of 2020-01-01T08:00:00+00:00 now\n"
+    )
+    assert "has no failed run" in calliope("jobs", party, "--retry", "billing:4").stderr
+    assert (
+        "has no failed run" in calliope("jobs", party, "--retry", "billing:5", "--planned", "2021-01-01T08:00Z").stderr
+    )
+    assert calliope("jobs", party, "--retry", "billing:5", "--planned", "2020-01-01").exit_code == 2
+    anyio.run(work, JobSucceeded, 2)
+    assert sorted(runs[15:], key=repr) == sorted((run for run in runs[:15] if run.data in (3, 4)), key=repr)
+    failed = calliope("jobs", party, "--show", "failed", "--format", "jsonl").stdout.splitlines()
+    assert {int(json.loads(line)["job_id"]) for line in failed} == set(range(15)) - {3, 4}
 
 
 def test_the_page_of_a_journal_is_served_until_it_is_interrupted(party: Path) -> None:

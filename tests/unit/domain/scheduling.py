@@ -1,7 +1,11 @@
 """A journal in memory with clocks that tests advance, for tests of scheduled jobs."""
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any
+
+import anyio
 
 from calliope import Journal
 from calliope.domain.jobs.events import JobEvent
@@ -10,6 +14,7 @@ from calliope.domain.jobs.work import JobRun
 from calliope.flow import Backoff
 from calliope.flow.clock import settle
 from calliope.testing import ManualClock
+from tests.unit.domain.away import AwayStore, journal_on
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
 MINUTE = timedelta(minutes=1)
@@ -55,6 +60,32 @@ class World:
 
     async def recorded(self, *types: type) -> list[Any]:
         return [record.data async for record in self.journal.records(types=types, event_type=JobEvent)]
+
+
+class UnreliableWorld(World):
+    """A world whose journal can be unavailable."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.store = AwayStore()
+        self.journal = journal_on(self.store, self.wall_clock)
+
+    async def be_away(self, seconds: float) -> None:
+        self.store.away = True
+        await self.clock.advance(seconds)
+        self.store.away = False
+        await self.clock.advance(10)
+
+    @asynccontextmanager
+    async def until_killed(self, scheduler: Scheduler) -> AsyncIterator[None]:
+        """Run a scheduler during a block. It then ends as in a kill: at once, and without a further write."""
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(scheduler.run)
+            await rest()
+            yield
+            self.store.away = True
+            tasks.cancel_scope.cancel()
+        self.store.away = False
 
 
 async def rest() -> None:

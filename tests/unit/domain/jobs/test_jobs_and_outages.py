@@ -11,25 +11,9 @@ from calliope.domain.jobs.schedule import Every, Once
 from calliope.domain.jobs.timer_events import TimerFired
 from calliope.domain.jobs.timers import Timers
 from calliope.domain.jobs.work import JobRun
-from tests.unit.domain.away import AwayStore, journal_on
-from tests.unit.domain.scheduling import MINUTE, START, World, rest
+from tests.unit.domain.scheduling import MINUTE, START, UnreliableWorld, rest
 
 pytestmark = pytest.mark.anyio
-
-
-class UnreliableWorld(World):
-    """A world whose journal can be unavailable."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.store = AwayStore()
-        self.journal = journal_on(self.store, self.wall_clock)
-
-    async def be_away(self, seconds: float) -> None:
-        self.store.away = True
-        await self.clock.advance(seconds)
-        self.store.away = False
-        await self.clock.advance(10)
 
 
 @pytest.fixture

@@ -90,6 +90,11 @@ class TimerStreams:
         records = self._journal.live_records(after, types=types, event_type=TimerEvent, skip_removed=True)
         return records.filter(lambda record: self._own.is_named(record.stream_id, record.data.timer_id))
 
+    def records(self, after: int, until: int) -> Source[RecordedEvent[Any]]:
+        """Yield the events of these timers between two positions of the journal."""
+        records = self._journal.records(after, until=until, types=_TYPES, event_type=TimerEvent, skip_removed=True)
+        return records.filter(lambda record: self._own.is_named(record.stream_id, record.data.timer_id))
+
     async def last_among_others(self, timer_id: str) -> RecordedEvent[Any] | None:
         """Return the last event of a timer in a stream that belongs to the program, or None."""
         stream_id, found = self._own.former_id_of(timer_id), 0

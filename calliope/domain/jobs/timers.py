@@ -21,7 +21,7 @@ from calliope.domain.jobs.timer_events import TimerCancelled, TimerEvent, TimerF
 from calliope.domain.jobs.timer_streams import TimerStreams
 from calliope.domain.reacting.agenda import Agenda
 from calliope.domain.reacting.delivering import derived_id
-from calliope.domain.reacting.following import Following
+from calliope.domain.reacting.following import CHECKPOINT_RECORDS, CHUNK_RECORDS_MAX, Following
 from calliope.domain.reacting.outages import Outages, is_journal_away
 from calliope.domain.reacting.own_streams import NAME_BYTES_MAX
 from calliope.domain.reacting.workers import announced
@@ -138,7 +138,18 @@ class Timers:
                 tasks.start_soon(self._fire_when_due)
                 for timer_id in left:
                     await self._outages.through(partial(self._take_up, timer_id))
+                await self._outages.through(partial(self._catch_up, following))
                 await following.run()
+
+    async def _catch_up(self, following: Following[TimerEvent]) -> None:
+        """Read a long backlog with one checkpoint at its end. Following it would save all pending ids many times."""
+        start, head = following.position, await self._journal.head()
+        if head - start > CHECKPOINT_RECORDS:
+            async for records in self._streams.records(start, head).batch(CHUNK_RECORDS_MAX):
+                await self._note(records)
+                following.position = records[-1].position
+        if following.position > start:
+            await following.save()
 
     async def _take_up(self, timer_id: str) -> None:
         last = (await self._streams.state(timer_id)).last

@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("records_per_lookup", [
 @pytest.fixture(autouse=True)
 def _cheap_lookups(records_per_lookup: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("calliope.domain.jobs.looking_back.RECORDS_PER_LOOKUP", records_per_lookup)
+    monkeypatch.setattr("calliope.domain.jobs.timers.CHECKPOINT_RECORDS", 1)  # each start has a long backlog
     monkeypatch.setattr("calliope.domain.jobs.streams.SNAPSHOT_EVENTS", 4)
 
 

@@ -8,10 +8,10 @@ An open quiet connection proves nothing, so its peer must answer.
 """
 
 from collections.abc import Callable
-from time import monotonic
 
 import anyio
 
+from calliope.runtime.system import monotonic
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.sqlite.store import file_loss
 from replication.connections.links import Links

@@ -10,11 +10,11 @@ the majorities must also answer a question, directly before the removal.
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from time import monotonic
 
 import anyio
 
 from calliope.errors import CalliopeError, JournalClosedError
+from calliope.runtime.system import monotonic
 from replication.complaints import printable
 from replication.connections.hubs import hub_of
 from replication.core.agreement import Agreement

@@ -6,10 +6,6 @@ So the story knows the final value of each key without any CRDT.
 """
 
 import asyncio
-import copy
-import selectors
-import sys
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -18,22 +14,21 @@ from random import Random
 from typing import Any, NamedTuple
 
 import anyio
-import anyio.to_thread
 import pytest
 
 from calliope import Journal
 from calliope.personal.key_file import KeyFile
 from calliope.personal.keyring import keyring_of
-from calliope.stores.log_tail import LogTail
 from calliope.stores.memory import MemoryStore
-from calliope.stores.tail import Tail
 from crdts import Crdt, GCounter, LWWMap, ORMap, ORSet, PNCounter, RWSet, Text
 from replication import Node, Replicator, Settings, VersionToken
 from replication import node as node_module
 from replication.connections.links import Links
 from replication.core.quorums.recovery import RECOVERING
 from replication.core.replica import ReplicaCore
-from replication.engine.engine import Engine
+from replication.testing.application.machine import copy_of
+from replication.testing.application.replacements import either
+from replication.testing.application.virtual_loop import VirtualLoop
 from replication.transports.memory import MemoryNetwork, MemoryTransport
 
 NAMES = ("anna", "ben", "carla", "dora", "emil")
@@ -81,32 +76,6 @@ class Write(NamedTuple):
     key: str
     added: set[int]
     removed: set[int]
-
-
-class VirtualLoop(asyncio.SelectorEventLoop):
-    """An event loop whose clock jumps to the next timer instead of waiting for it."""
-
-    def __init__(self) -> None:
-        self.now = 0.0
-        selector = selectors.SelectSelector()
-        selector.select = self._jump
-        super().__init__(selector)
-
-    def time(self) -> float:
-        return self.now
-
-    def _jump(self, timeout: float | None) -> list:
-        assert timeout is not None, "all tasks wait, and no timer is set"
-        self.now += timeout + 1e-6  # so that a loop that waits for a moment reaches it despite rounding
-        return []
-
-
-def copy_of(store: MemoryStore) -> MemoryStore:
-    """Return an open store with the contents of a closed one."""
-    anew = {id(store.tail): Tail(store.tail.position), id(store.log_tail): LogTail(store.log_tail.position)}
-    copied = copy.deepcopy(store, anew | {id(store._loop): None})
-    copied._closed = False
-    return copied
 
 
 async def restored(backup: MemoryStore) -> MemoryStore:
@@ -295,11 +264,18 @@ def run(story: Story, seed: int) -> Story:
     return story
 
 
-def make_repeatable(patch: pytest.MonkeyPatch, story: Story, loop: VirtualLoop) -> None:
-    """Give nodes the virtual clock, seeded randomness, no threads, and marks, which journals in memory lack."""
+def use_virtual_time(patch: pytest.MonkeyPatch) -> None:
+    """Give the tasks of a `VirtualLoop` its monotonic clock, and no threads."""
 
     async def in_this_thread(function, *arguments, **_options):
         return function(*arguments)
+
+    patch.setattr("time.monotonic", either("time.monotonic", VirtualLoop.time))
+    patch.setattr("anyio.to_thread.run_sync", in_this_thread)
+
+
+def make_repeatable(patch: pytest.MonkeyPatch, story: Story, loop: VirtualLoop) -> None:
+    """Give nodes the virtual clock, seeded randomness, no threads, and marks, which journals in memory lack."""
 
     async def begin_log(store: MemoryStore, _mark: object, fresh_log_id: str) -> str:
         machine = next(machine for machine in story.machines if machine.store is store)
@@ -310,15 +286,8 @@ def make_repeatable(patch: pytest.MonkeyPatch, story: Story, loop: VirtualLoop) 
     patch.setattr("os.urandom", random.randbytes)
     patch.setattr("random._urandom", random.randbytes)
     patch.setattr("replication.personal.exchange.uniform", random.uniform)
-    for name, module in list(sys.modules.items()):
-        if name.startswith(("calliope.", "replication.")):
-            for real, virtual in ((time.monotonic, loop.time), (anyio.to_thread.run_sync, in_this_thread)):
-                if vars(module).get(real.__name__) is real:
-                    patch.setattr(module, real.__name__, virtual)
-    patch.setattr("anyio.to_thread.run_sync", in_this_thread)
-    patch.setattr(node_module, "Readiness", partial(node_module.Readiness, clock=loop.time))
+    use_virtual_time(patch)
     patch.setattr(node_module, "SystemRandom", lambda: random)
-    patch.setattr(node_module, "Engine", partial(Engine, clock=loop.time))
     patch.setattr(node_module, "Links", partial(Links, random=random.random))
     patch.setattr(node_module, "Replicator", replicator)
     patch.setattr(node_module, "begin_log", begin_log)

@@ -5,8 +5,8 @@ of ready elements check the time once per chunk, and pause when the streams of t
 `SLICE_SECONDS` without a pause. A check costs about 50 ns per chunk, a pause some microseconds per millisecond.
 """
 
+import time
 from threading import local
-from time import perf_counter
 
 from anyio.lowlevel import checkpoint
 
@@ -23,7 +23,12 @@ _pace = _Pace()
 
 async def give_way() -> None:
     """Let other tasks run and a cancellation arrive, if the last pause was more than a millisecond ago."""
-    if perf_counter() < _pace.due:
+    if time.perf_counter() < _pace.due:
         return
     await checkpoint()
-    _pace.due = perf_counter() + SLICE_SECONDS
+    _pace.due = time.perf_counter() + SLICE_SECONDS
+
+
+def end_slice() -> None:
+    """Let the next check of this thread pause. A simulation calls this when it replaces or restores the clock."""
+    _pace.due = 0.0

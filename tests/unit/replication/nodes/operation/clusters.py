@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from functools import partial, wraps
+from functools import wraps
 from inspect import Signature, signature
 from itertools import product
 
@@ -13,11 +13,8 @@ from calliope import Journal
 from calliope.stores.memory import MemoryStore
 from crdts import ORSet
 from replication import Node, Settings
-from replication import node as node_module
-from replication.engine.engine import Engine
-from replication.operation import silent_members
 from replication.transports.memory import MemoryNetwork
-from tests.simulation.node_stories import VirtualLoop, copy_of
+from tests.simulation.node_stories import VirtualLoop, copy_of, use_virtual_time
 
 
 class Cluster:
@@ -88,9 +85,6 @@ async def removed(node: Node) -> set[str]:
 def in_virtual_time(test: Callable[..., Awaitable[None]]):
     """Run a test, and give it a `Cluster` as `cluster`."""
 
-    async def in_this_thread(function, *arguments, **_options):
-        return function(*arguments)
-
     async def run(arguments) -> None:
         async with MemoryNetwork() as network, anyio.create_task_group() as tasks:
             cluster = Cluster(network, tasks)
@@ -101,11 +95,7 @@ def in_virtual_time(test: Callable[..., Awaitable[None]]):
     def plain(**arguments) -> None:
         loop = VirtualLoop()
         with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
-            patch.setattr("anyio.to_thread.run_sync", in_this_thread)
-            patch.setattr("calliope.personal.keyring.run_sync", in_this_thread)
-            patch.setattr(node_module, "monotonic", loop.time)
-            patch.setattr(silent_members, "monotonic", loop.time)
-            patch.setattr(node_module, "Engine", partial(Engine, clock=loop.time))
+            use_virtual_time(patch)
             runner.run(run(arguments))
 
     parameters = [each for each in signature(test).parameters.values() if each.name != "cluster"]

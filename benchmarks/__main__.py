@@ -11,6 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from benchmarks import (
+    applications,
     conditions,
     crdt_states,
     crdts,
@@ -39,6 +40,7 @@ LIMIT_SECONDS = 360.0
 
 GROUPS: Mapping[str, Sequence[Benchmark]] = {
     "journal": (*journal.BENCHMARKS, *journal_peers.BENCHMARKS),
+    "applications": applications.BENCHMARKS,
     "conditions": conditions.BENCHMARKS,
     "crdts": (*crdts.BENCHMARKS, *crdt_states.BENCHMARKS),
     "decisions": decisions.BENCHMARKS,

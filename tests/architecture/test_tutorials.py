@@ -125,6 +125,22 @@ def test_the_whole_service_migrates_and_passes_its_own_tests_without_a_warning(t
     assert (tmp_path / "log").read_text() == ""
 
 
+@pytest.mark.soak
+def test_the_check_tells_the_story_of_its_page_and_passes_after_the_fix(tmp_path: Path) -> None:
+    page = (ROOT / "docs" / "learn" / "testing-partitions.md").read_text()
+    (story,) = re.findall(r"^```text\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
+    (tmp_path / "run.py").write_text(
+        "from test_till import test_till\n"
+        "try:\n    test_till()\nexcept AssertionError as error:\n    print('AssertionError:', error)"
+    )
+    printed = []
+    for part in page.split("## Fix it"):
+        for name, block in re.findall(r'^```python title="(\S+)"\n(.*?)^```', part, re.DOTALL | re.MULTILINE):
+            (tmp_path / name).write_text(block)
+        printed.append(typed("python -B run.py", "", tmp_path))
+    assert printed == [story, ""]
+
+
 def recipe(name: str) -> str:
     page = (ROOT / "docs" / "programs" / "other-systems.md").read_text()
     return page.split(f'```python title="{name}"')[1].split("```")[0]

@@ -4,7 +4,9 @@ import asyncio
 import selectors
 from collections.abc import Callable
 from random import Random
-from typing import Any
+from typing import Any, TypeVarTuple
+
+Arguments = TypeVarTuple("Arguments")
 
 TURN_SECONDS = 1e-6
 """How long each turn takes. A task that waits for a certain moment then reaches it despite rounding."""
@@ -37,7 +39,9 @@ class VirtualLoop(asyncio.SelectorEventLoop):
             raise RuntimeError("all tasks wait, and no timer is set")
         self.now += idle_seconds + TURN_SECONDS
 
-    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> "asyncio.Future[Any]":
+    def run_in_executor(
+        self, executor: Any, func: Callable[[*Arguments], Any], *args: *Arguments
+    ) -> "asyncio.Future[Any]":
         """Call a function at once, in this thread."""
         future = self.create_future()
         try:

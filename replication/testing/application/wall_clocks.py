@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from importlib import import_module
 from typing import Any
 
-from replication.testing.application.virtual_loop import VirtualLoop
+from replication.testing.application.virtual_loop import Arguments, VirtualLoop
 
 YEAR_2027 = 1_798_761_600
 """When each story begins, in seconds since 1970 UTC."""
@@ -47,7 +47,9 @@ class WallClockLoop(VirtualLoop):
         super().skip(seconds)
         self._set_clock()
 
-    def call_soon(self, callback: Callable[..., object], *args: Any, context: Context | None = None) -> asyncio.Handle:
+    def call_soon(
+        self, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
+    ) -> asyncio.Handle:
         """Schedule a callback, such as the next step of a task."""
         return super().call_soon(self._call, callback, args, context=context)
 

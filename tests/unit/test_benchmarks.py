@@ -34,7 +34,7 @@ BENCHMARKS = [
 def uncollected(monkeypatch):
     """Keep benchmarks away from the garbage collector. After `unfreeze`, each later collection would take a second."""
     for name in ("collect", "freeze", "unfreeze"):
-        monkeypatch.setattr(gc, name, lambda: 0)
+        monkeypatch.setattr(gc, name, lambda *_: 0)
 
 
 @pytest.mark.parametrize("benchmark", BENCHMARKS)

@@ -13,17 +13,20 @@ TURN_SECONDS = 1e-6
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """An event loop whose clock jumps to the next timer instead of waiting for it. It serves no sockets.
+    """An event loop whose clock jumps to the next timer instead of waiting for it.
+
+    Args:
+        selector: one that calls `begin_turn` instead of waiting. The default serves no sockets.
 
     Attributes:
         now: the seconds since its start.
         random: the source of `os.urandom`, while `replacements.simulated` is entered.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, selector: selectors.BaseSelector | None = None) -> None:
         self.now = 0.0
         self.random = Random(0)
-        super().__init__(_Selector(self.begin_turn))
+        super().__init__(_Selector(self.begin_turn) if selector is None else selector)
 
     def time(self) -> float:
         """Return the virtual time."""

@@ -7,29 +7,21 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from math import inf
 
+from replication.testing.application.virtual_loop import VirtualLoop
 
-class SocketLoop(asyncio.SelectorEventLoop):
-    """An event loop whose clock jumps to the next timer when no socket is ready. Loopback delivers at once."""
+
+class SocketLoop(VirtualLoop):
+    """A virtual loop whose clock jumps only when no socket is ready. Loopback delivers at once."""
 
     def __init__(self) -> None:
-        self.now = 0.0
         selector = selectors.DefaultSelector()
         self._select, selector.select = selector.select, self._jump
         super().__init__(selector)
 
-    def time(self) -> float:
-        return self.now
-
-    def run_in_executor(self, executor, function, *arguments):
-        future = self.create_future()
-        future.set_result(function(*arguments))
-        return future
-
     def _jump(self, timeout: float | None) -> list:
-        assert timeout is not None, "all tasks wait, and no timer is set"
-        ready = self._select(0.001 if timeout > 1 else 0)
+        ready = self._select(0.001 if timeout is None or timeout > 1 else 0)
         if not ready:
-            self.now += timeout + 1e-6  # so that a loop that waits for a moment reaches it despite rounding
+            self.begin_turn(timeout)
         return ready
 
 

@@ -78,6 +78,7 @@ nav:
       - learn/offline-hub.md
       - learn/offline-upgrade.md
   - Learn more:
+      - learn/testing-partitions.md
       - learn/crdt-tutorial.md
       - learn/examples.md
       - learn/auction.md

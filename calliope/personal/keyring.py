@@ -9,14 +9,12 @@ is left for the event loop, such as for a command of a process, fails at once if
 """
 
 import os
-import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Sized
 from functools import partial
 from importlib import import_module
 from typing import Any, TypeVar
 
 import anyio
-from anyio.to_thread import run_sync
 
 from calliope.errors import KeyPendingError, KeyStoreError
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
@@ -27,6 +25,7 @@ from calliope.personal.lookups import IN_JOURNALS
 from calliope.personal.sharing import Arrivals
 from calliope.runtime.recent import Recent
 from calliope.runtime.shown_url import without_password
+from calliope.runtime.system import monotonic, run_sync
 from calliope.stores.opening import POSTGRES_SCHEMES, is_on_server, missing_extra, path_of
 
 T = TypeVar("T")
@@ -70,7 +69,7 @@ class Keyring:
         *,
         is_owner: bool,
         read_only: bool = False,
-        now: Callable[[], float] = time.monotonic,
+        now: Callable[[], float] = monotonic,
     ) -> None:
         self.read_only = read_only
         self.arrivals: Arrivals | None = None

@@ -7,7 +7,6 @@ them and no longer has their checksums. Events are never compacted, so they are 
 
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
-from time import monotonic
 from typing import Self
 
 import msgspec
@@ -15,6 +14,7 @@ import msgspec
 from calliope.errors import ArchiveError, JournalFormatError
 from calliope.journal import Journal
 from calliope.retention.replicated.whole_log import WholeLog
+from calliope.runtime.system import monotonic
 from calliope.stores.replica.archiving import archived_log
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import UNKNOWN, LogEntry, replica_of

@@ -8,12 +8,12 @@ import re
 from collections.abc import Callable, Collection
 from contextlib import AbstractAsyncContextManager
 from functools import lru_cache
-from time import monotonic
 
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.views.tables.offsets import other_entries
 from calliope.personal.lookups import IN_VIEWS
+from calliope.runtime.system import monotonic
 
 TRUSTED_SECONDS = 15.0
 """How long the views of a database count as known."""

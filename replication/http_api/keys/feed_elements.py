@@ -4,19 +4,22 @@ The JSON of a value belongs to its `Step`, the object that the followers of a ke
 The version of the value could not identify it: after a deleted key is forgotten, another value can get that version.
 """
 
+from functools import partial
 from itertools import count
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from msgspec import Raw
 
+from calliope import Source
 from replication.http_api.answers import encoded
 from replication.http_api.keys.observed import ObservedValues
 from replication.http_api.keys.operations import shown_name
 from replication.http_api.offsets import Offsets, in_units
 from replication.http_api.plain_values import as_json
+from replication.keys.arguments import checked_followed
 from replication.keys.following.steps import Step
-from replication.keys.following.updates import REMEMBERED_MAX, EndOfPresent, UnreadableKey, Update
+from replication.keys.following.updates import REMEMBERED_MAX, EndOfPresent, OnUnreadable, UnreadableKey, Update
 from replication.node import Node
 
 _NO_VALUE = 0
@@ -41,6 +44,17 @@ class _EncodedStep:
 
 
 _encoded_steps = WeakKeyDictionary[Step, _EncodedStep]()
+
+
+def shared_updates(
+    node: Node, key: str | None = None, *, prefix: str | None = None, end_of_present: bool, unreadable: bool = False
+) -> Source[Update[Any] | EndOfPresent | UnreadableKey]:
+    """Return what `Replicator.updates` does, but with values that all feeds share and that none may change."""
+    followed = checked_followed(key, prefix, end_of_present, unreadable=unreadable)
+    following = node.replicator._following  # noqa: SLF001 - the public `updates` promises independent copies
+    on_unreadable: OnUnreadable = "yield" if unreadable else "raise if stale"
+    inlet = following.inlet if prefix is None else partial(following.prefix_inlet, unreadable=on_unreadable)
+    return Source.from_inlet(lambda: inlet(followed, end_of_present=end_of_present, is_shared=True))
 
 
 class FeedElements:

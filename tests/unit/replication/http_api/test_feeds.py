@@ -9,7 +9,7 @@ import pytest
 from aiohttp import ClientError, ClientSession
 
 from calliope import CorruptRecordError, UntypedEvent
-from crdts import ORSet
+from crdts import RGA, ORSet, Text
 from replication import Node
 from replication.http_api import feeds
 from replication.http_api.answers import encoded
@@ -426,3 +426,36 @@ async def test_feeds_that_share_a_value_each_get_the_changes_since_their_own_las
         await berlin.do("note", "Text", "insert", 2, "b")
         assert await next_update("characters", "quick") == ("🙂ab", [[[2], "", "b"]])
         assert await next_update("characters", "slow") == ("🙂ab", [[[1], "", "ab"]])
+
+
+@pytest.mark.parametrize("crdt_type", [Text, RGA])
+async def test_ten_viewers_need_no_more_copies_of_a_value_than_two(monkeypatch, crdt_type):
+    """The growth tests count calls, and so miss the cost of copying a long sequence."""
+    copies, copy = [], crdt_type.copy
+    monkeypatch.setattr(crdt_type, "copy", lambda *given: copies.append(1) or copy(*given))
+
+    async def copies_for(viewer_count):
+        async with api() as berlin, AsyncExitStack() as stack:
+            await berlin.do("note", crdt_type.__name__, "insert", 0, "a")
+            paths = ["/keys/note/feed?observed=true", "/updates"] * (viewer_count // 2)
+            viewers = [await stack.enter_async_context(feed(berlin, path)) for path in paths]
+            assert [list((await next_element(viewer))["value"]) for viewer in viewers] == [["a"]] * viewer_count
+            copies.clear()
+            await berlin.do("note", crdt_type.__name__, "insert", 1, "b")
+            assert [list((await next_element(viewer))["value"]) for viewer in viewers] == [["a", "b"]] * viewer_count
+            return len(copies)
+
+    assert 0 < await copies_for(10) <= await copies_for(2)
+
+
+async def test_changes_to_a_value_that_viewers_share_leave_it_as_it_was():
+    async with api() as berlin, AsyncExitStack() as stack:
+        await berlin.do("note", "Text", "insert", 0, "abc")
+        for _ in range(3):
+            viewer = await stack.enter_async_context(feed(berlin, "/keys/note/feed?observed=true"))
+            observed = (await next_element(viewer))["observed"]
+        first, second = [await berlin.node.replicator.updates("note").take(1).run_collect() for _ in range(2)]
+        assert first[0].value is not second[0].value  # the streams of an application still get independent copies
+        for index in (0, 2):
+            await berlin.do("note", "Text", "delete", index, observed=observed)
+        assert await berlin.value("note") == "b"

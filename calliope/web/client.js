@@ -673,14 +673,17 @@ async function refusalIn(response, url, expectedType, link) {
     return new RequestError(`${url} answered with "${typeOf(response)}", not "${expectedType}"`, response.status);
   }
   const text = await textOf(response, link);
+  /** @type {Record<string, unknown>} */
   let details = {};
   try {
     details = { ...parseJson(text) };
   } catch {
     // A proxy answers in HTML.
   }
-  const reason = "error" in details ? details.error : undefined;
-  const message = typeof reason === "string" ? reason : `${url} answered with the status ${response.status}`;
+  // FastAPI and Litestar give their reason as "detail". It can be as short as "Not Found", so the URL stays.
+  const detail = typeof details.detail === "string" ? `: ${details.detail}` : "";
+  const general = `${url} answered with the status ${response.status}${detail}`;
+  const message = typeof details.error === "string" ? details.error : general;
   return new RequestError(message, response.status, details);
 }
 

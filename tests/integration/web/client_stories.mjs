@@ -255,6 +255,11 @@ const STORIES = {
       assert.deepEqual(seen, ["a", "b", "c"]);
     });
 
+    test("a refusal of an application has its reason", async () => {
+      faults.push(answering(403, { detail: "not your order" }));
+      await assert.rejects(application.followEvents({ path: "orders" }).next(), { message: /403: not your order/ });
+    });
+
     test("a feed of calliope.web says that it cannot continue", async () => {
       const feed = application.followEvents({ path: "orders", after: "1-00000000" });
       await assert.rejects(feed.next(), { status: 409, message: /cannot continue without a gap/ });

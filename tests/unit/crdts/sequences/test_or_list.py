@@ -123,3 +123,22 @@ def test_an_interrupted_change_stands_as_far_as_it_went():
 def test_malformed_operations_are_refused(argument):
     with pytest.raises(MalformedOperationError):
         ORList("b").apply(Operation("a", 1, ORList("b").version, "ORList", "change", argument))
+
+
+def test_an_item_is_found_without_listing_all_items(monkeypatch):
+    items = todo()
+    monkeypatch.delattr(RGA, "_stored")
+    items.update(1, Text, writing("oat milk"))
+    items.move(0, 2)
+    items.delete(1)
+    assert (len(items), items[0], items[-1], items.part(1).value) == (2, "oat milk", "bread", "bread")
+
+
+@pytest.mark.parametrize("change", [lambda items: items.move(0, 1), lambda items: items.delete(0)])
+def test_each_index_finds_its_item_after_a_move_that_was_concurrent(change):
+    ours = todo()
+    theirs = ours.copy("b")
+    ours.move(0, 2)
+    change(theirs)
+    ours.merge(theirs)
+    assert [ours[index] for index in range(len(ours))] == ours.value

@@ -74,9 +74,9 @@ async def _checked_chunks(
             number += 1
             chunk += _checked_line(keys, row, number)
             if number % CHUNK_RECORDS_MAX == 0 or len(chunk) > CHUNK_BYTES_MAX:
+                await give_way()  # or one turn of the event loop would both check and prepare the chunk
                 yield bytes(chunk)
                 chunk.clear()
-                await give_way()
     if chunk:
         yield bytes(chunk)
 

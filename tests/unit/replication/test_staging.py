@@ -14,7 +14,7 @@ from crdts import VersionVector
 from replication.core.messages import Cursor, Piece, SnapshotChunk
 from replication.engine.staging import StagingArea
 from replication.errors import MalformedStateError
-from replication.keys.snapshots import check_states
+from replication.keys.states.incoming import check_states
 
 pytestmark = pytest.mark.anyio
 

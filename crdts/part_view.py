@@ -10,13 +10,14 @@ change, and `_part_named` returns the type's own CRDT of that name, or None.
 
 import operator
 from collections.abc import Callable, MappingView
-from inspect import ismethod
-from typing import Any, NamedTuple
+from inspect import ismethod, signature
+from typing import Any, NamedTuple, get_origin
 
 from crdts.causality.clock import Clock, Renumbering, Session
 from crdts.causality.packed_dots import ReplicaTable
 from crdts.crdt_type import CrdtType
 from crdts.errors import CrdtError
+from crdts.shortening import shortened
 
 
 class PartName(NamedTuple):
@@ -31,10 +32,10 @@ class PartName(NamedTuple):
     dot: tuple[str, int] | None = None
 
 
-def view_of_part(holder: Any, key: Any) -> Any:
-    """Return a view of a part of a map or list; `key` is the argument of its method `part`."""
+def view_of_part(holder: Any, key: Any, crdt_type: Any = None) -> Any:
+    """Return a view of a part of a map or list; `key` and `crdt_type` are the arguments of its method `part`."""
     _check_is_current(holder)
-    return _view_of(holder, (), None, holder, key)
+    return _view_of(holder, (), None, holder, key, crdt_type)
 
 
 def _check_is_current(holder: Any) -> None:
@@ -48,12 +49,24 @@ def _check_is_current(holder: Any) -> None:
         )
 
 
-def _view_of(start: Any, names: tuple[Any, ...], table: ReplicaTable | None, holder: Any, key: Any) -> "PartView":
+def _view_of(
+    start: Any, names: tuple[Any, ...], table: ReplicaTable | None, holder: Any, key: Any, crdt_type: Any
+) -> "PartView":
     """Return a view of a part of `holder`, to which `names` lead from `start`."""
     name, dot = holder._name_of_part(key)
     if dot is not None and _may_be_renumbered(start, *dot):
         table = start._clock.table  # `reload` replaces it, and then the name may belong to another part
-    return PartView(start, (*names, name), type(holder._part_named(name)), table)
+    part_class = type(holder._part_named(name))
+    if crdt_type is not None:
+        _check_type(key, part_class, get_origin(crdt_type) or crdt_type)
+    return PartView(start, (*names, name), part_class, table)
+
+
+def _check_type(key: Any, part_class: type[CrdtType], expected: object) -> None:
+    if not (isinstance(expected, type) and issubclass(expected, CrdtType)):
+        raise TypeError(f"crdt_type must be a CRDT class, such as Text, not {shortened(expected)}")
+    if part_class.type_name != expected.type_name:  # the class can differ: a counter has another one inside a map
+        raise TypeError(f"the part {shortened(key)} is a {part_class.type_name}, not a {expected.type_name}")
 
 
 def _may_be_renumbered(outermost: CrdtType, replica_id: str, counter: int) -> bool:
@@ -61,6 +74,13 @@ def _may_be_renumbered(outermost: CrdtType, replica_id: str, counter: int) -> bo
         return False
     listener: object = outermost._clock.listener if isinstance(outermost._clock, Clock) else None
     return not isinstance(listener, Renumbering) or listener.may_renumber(counter)
+
+
+def _all_arguments(holder: Any, arguments: tuple[Any, ...], named: dict[str, Any]) -> tuple[Any, ...]:
+    """Return the arguments of a call of `part` in their order. Each type has its own name for the first one."""
+    bound = signature(holder.part).bind(*arguments, **named)
+    bound.apply_defaults()
+    return bound.args
 
 
 def _forwarded(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -124,8 +144,8 @@ class PartView:
     def _call(self, method: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> Any:
         part = self._current()
         if method == "part" and hasattr(part, "_part_named"):
-            (key,) = *arguments, *named.values()
-            return _view_of(self._start, self._names_on_way, self._table, part, key)
+            key, crdt_type = _all_arguments(part, arguments, named)
+            return _view_of(self._start, self._names_on_way, self._table, part, key, crdt_type)
         if method == "cursor" and hasattr(part, "_cursor_under"):
             return part._cursor_under(self._start._clock, *arguments, **named)
         result = getattr(part, method)(*arguments, **named)

@@ -24,6 +24,7 @@ from replication.keys.arguments import (
     checked_timeout,
     checked_type_name,
 )
+from replication.keys.following.typed import of_type
 from replication.keys.following.updates import EndOfPresent, UnreadableKey, Update
 from replication.keys.states.plain_functions import run_update
 from replication.keys.version_token import VersionToken
@@ -144,9 +145,24 @@ class SharedReplicator:
     def updates(
         self, key: str | None = None, *, prefix: str | None = None, end_of_present: bool, unreadable: bool
     ) -> Source[Update[Any] | EndOfPresent | UnreadableKey]: ...
+    @overload
+    def updates(self, key: str, crdt_type: type[C], *, end_of_present: Literal[False] = False) -> Source[Update[C]]: ...
+    @overload
+    def updates(
+        self, *, prefix: str, crdt_type: type[C], end_of_present: Literal[False] = False
+    ) -> Source[Update[C]]: ...
+    @overload
+    def updates(
+        self, key: str | None = None, crdt_type: type[C] = ..., *, prefix: str | None = None, end_of_present: bool
+    ) -> Source[Update[C] | EndOfPresent]: ...
+    @overload
+    def updates(
+        self, *, prefix: str, crdt_type: type[C], end_of_present: bool = False, unreadable: bool
+    ) -> Source[Update[C] | EndOfPresent | UnreadableKey]: ...
     def updates(
         self,
         key: str | None = None,
+        crdt_type: type[Crdt] | None = None,
         *,
         prefix: str | None = None,
         end_of_present: bool = False,
@@ -159,7 +175,8 @@ class SharedReplicator:
                 self._socket(), key, prefix, end_of_present=end_of_present, unreadable=unreadable
             )
         )
-        return source.recover(lambda error: Source.failed(JournalBusyError(NOT_SERVED)), NotServedError)
+        source = source.recover(lambda error: Source.failed(JournalBusyError(NOT_SERVED)), NotServedError)
+        return of_type(source, crdt_type)
 
     def keys(self, prefix: str = "", after: str = "") -> Source[str]:
         """Yield the existing keys that begin with a prefix, as `Replicator.keys` does."""

@@ -120,6 +120,8 @@ def checked_predicate(predicate: object) -> Callable[[Any], object]:
     Raises:
         TypeError: it cannot be called.
     """
+    if isinstance(found := get_origin(predicate) or predicate, type) and issubclass(found, Crdt):
+        raise TypeError(f"the predicate comes after the key; pass the class as crdt_type={found.__name__}")
     if not callable(predicate):
         raise TypeError(f"predicate must be a function of the value, not {predicate!r:.100}")
     return predicate

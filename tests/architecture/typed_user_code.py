@@ -1,7 +1,7 @@
 """User code modelled on the examples of the public API; `test_typing` runs mypy --strict over it."""
 
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, assert_type
 
 from calliope import (
     EventStream,
@@ -18,6 +18,8 @@ from calliope import (
     with_metadata,
 )
 from calliope.personal import KeyFile, Personal, personal
+from crdts import ORMap, Text
+from replication import EndOfPresent, Node, Update
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,3 +83,12 @@ async def use(journal: Journal) -> None:
     snapshot: Snapshot[Order] | None = await journal.snapshots.load_snapshot("order-17", Order)
     if snapshot is not None:
         state = snapshot.state
+
+
+async def followed_values_have_their_type(node: Node, board: ORMap[str]) -> None:
+    keys = node.replicator
+    assert_type(await keys.updates("note", Text).run_first(), Update[Text])
+    assert_type(await keys.updates(prefix="notes/", crdt_type=Text).run_first(), Update[Text])
+    assert_type(await keys.updates("note", Text, end_of_present=True).run_first(), Update[Text] | EndOfPresent)
+    assert_type(await keys.wait_until("note", lambda text: text.value.endswith("."), crdt_type=Text), Text)
+    assert_type(board.part("title", Text), Text)

@@ -13,6 +13,7 @@ from typing import Any
 
 from crdts.causality.version_vector import VersionVector
 from crdts.errors import CausalityError
+from crdts.testing import rules
 from crdts.testing.command import Command
 from crdts.testing.history import TIDY, History, Issued
 from crdts.testing.member import Member
@@ -80,24 +81,26 @@ class Cluster:
     def issue(self, member: Member, command: Command) -> None:
         """Run a command on a replica; its operation is then under way to all other replicas."""
         before = member.kept()
-        with self.story.tell(f"{member.name}: {command}"):
+        with self.story.tell(f"{member.name}: {command}", member.suspected):
             try:
-                operation = command(member.replica)
+                operation = self._run(member.replica, command)
             except self._refusals as refusal:
                 self.story.amend(f" is refused ({type(refusal).__name__})")
                 operation = None
             if operation is None:
-                self._observer.expect_as_before(before, member)
+                self._observer.expect_as_before(before, member, rules.CALL)
             else:
                 self._record(member, command, operation, before)
             self._check(member)
 
+    def _run(self, replica: Any, command: Command) -> Any:
+        return command(replica)
+
     def _record(self, member: Member, command: Command, operation: Any, before: Member) -> None:
         counter = member.replica.version[member.name]
         if counter <= before.replica.version[member.name]:
-            self.story.fail(
-                f"the operation to be counted: {member.name}.version is still {rendered(before.replica.version)}"
-            )
+            version = rendered(before.replica.version)
+            self.story.fail(f"the operation to be counted: {member.name}.version is still {version}", rules.CALL)
         issued = Issued(
             index=len(self.issued),
             replica_id=member.name,
@@ -115,14 +118,20 @@ class Cluster:
 
     def deliver(self, member: Member, issued: Issued, *, as_bytes: bool = False) -> None:
         """Apply a new operation whose past the member has seen."""
-        with self.story.tell(self._delivery(member, issued, " as bytes" if as_bytes else "")):
-            operation = _through_bytes(issued.operation) if as_bytes else issued.operation
-            if operation != issued.operation:
-                self.story.fail(f"the operation from its bytes: {operation!r} != {issued.operation!r}")
+        with self.story.tell(self._delivery(member, issued, " as bytes" if as_bytes else ""), member.suspected):
+            operation = self._transported(issued, as_bytes=as_bytes)
             if member.replica.apply(operation) is not True:
                 self.story.fail("apply to return True: the operation is new")
             member.seen |= 1 << issued.index
             self._check(member)
+
+    def _transported(self, issued: Issued, *, as_bytes: bool) -> Any:
+        if not as_bytes:
+            return issued.operation
+        operation = type(issued.operation).from_bytes(issued.operation.to_bytes())
+        if operation != issued.operation:
+            self.story.fail(f"the operation from its bytes: {operation!r} != {issued.operation!r}", rules.ARGUMENT)
+        return operation
 
     def deliver_again(self, member: Member, issued: Issued) -> None:
         """Apply an operation again. `apply` must return False and change nothing."""
@@ -147,15 +156,18 @@ class Cluster:
 
     def merge(self, member: Member, other: Member) -> None:
         """Join the present or a former state of another replica into this one."""
-        former = "" if other in self.members else "former "
+        former = "former " if other in self.left_behind else ""
         with self.story.tell(f"merge {member.name}←{former}{other}"):
             member.replica.merge(other.replica)
             member.seen |= other.seen
+            member.suspected = rules.JOIN
             self._check(member)
 
     def tidy(self, member: Member) -> None:
         """Let a replica forget removed things, if every replica has seen its version; the value must not change."""
         if hasattr(member.replica, "tidy") and self.stable_version(member.seen) == member.replica.version:
+            if not getattr(member.replica, "is_tidy", False):
+                member.suspected = rules.FOLD
             self.issue(member, TIDY)
 
     def stabilize(self, member: Member, version: VersionVector | None = None) -> None:
@@ -165,6 +177,7 @@ class Cluster:
             stable_version = stable_version.meet(version)
         with self.story.tell(f"stabilize {member.name} at {rendered(stable_version)}"):
             member.replica.stabilize(stable_version)
+            member.suspected = rules.FOLD
             self._check(member)
 
     def read_back(self, member: Member) -> None:
@@ -172,7 +185,8 @@ class Cluster:
         with self.story.tell(f"{member.name} from its bytes"):
             before = member.kept()
             member.replica = self._type.from_bytes(member.replica.to_bytes(), member.name)
-            self._observer.expect_as_before(before, member)
+            member.suspected = rules.BYTES
+            self._observer.expect_as_before(before, member, rules.BYTES)
             self._check(member)
 
     def leave_behind(self, member: Member) -> None:
@@ -180,7 +194,8 @@ class Cluster:
         with self.story.tell(f"{member.name} becomes its copy"):
             before = Member(member.name, member.replica, member.seen, member.shown)
             member.replica = before.replica.copy(member.name)
-            self._observer.expect_as_before(before, member)
+            member.suspected = rules.JOIN
+            self._observer.expect_as_before(before, member, rules.JOIN)
             self.left_behind.append(before)
             self._check(member)
 
@@ -203,8 +218,11 @@ class Cluster:
 
     def join(self, one: Member, other: Member) -> Member:
         """Merge copies of two replicas, and return the result. It must equal any replica that has seen the same."""
-        joined = Member(f"{one}|{other}", one.replica.copy("joined"), one.seen | other.seen, "")
-        with self.story.tell(f"merge copies: {joined}"):
+        name = "|".join(f"({each})" if each.origin else each.name for each in (one, other))
+        line = f"merge copies: {name}"
+        origin = (*one.origin, *other.origin, line)
+        joined = Member(name, one.replica.copy("joined"), one.seen | other.seen, "", rules.JOIN, origin)
+        with self.story.tell(line):
             joined.replica.merge(other.replica)
             self._check(joined)
         self.story.forget()
@@ -215,9 +233,6 @@ class Cluster:
 
     def _check(self, member: Member) -> None:
         """Check all replicas after a step of one member."""
+        # The others come first: if replicas share a part of their state, that explains any other difference.
+        self._observer.expect_bystanders([each for each in self.members if each is not member], self.left_behind)
         self._observer.observe(member, lambda: self.stable_version(member.seen))
-        self._observer.expect_bystanders([each for each in self.members + self.left_behind if each is not member])
-
-
-def _through_bytes(operation: Any) -> Any:
-    return type(operation).from_bytes(operation.to_bytes())

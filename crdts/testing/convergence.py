@@ -5,14 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeAlias
 
-import hypothesis
-from hypothesis import HealthCheck, Phase, Verbosity, given, settings
+from hypothesis import Phase
 from hypothesis import strategies as st
 
 from crdts.errors import InsufficientRightsError
 from crdts.testing.cluster import Cluster
+from crdts.testing.examples import run_examples
 from crdts.testing.history import History
 from crdts.testing.laws import check_laws, check_settled
+from crdts.testing.scripts.search import search
+from crdts.testing.scripts.second_process import is_second_process
+from crdts.testing.scripts.subject import Subject
 from crdts.testing.steps import Commands, Draw, Steps
 from crdts.testing.story import Discrepancy
 
@@ -54,7 +57,12 @@ def check_convergence(
 ) -> None:
     """Check that replicas of a type converge, whatever commands they run and however operations and states reach them.
 
-    Each example is a random walk over a few replicas. Its steps are commands; deliveries of operations in any causal
+    First it plays scripts of calls. Most have two to six calls, and it tries every order in which their operations can
+    arrive, with merges and restarts in between. Some have many calls, or five writers. A type that derives from `Crdt`
+    also meets what a node does: a clock, an `ORMap`, changes of an outdated copy, a new log, the deletion of its key,
+    and a second process with another `PYTHONHASHSEED`. That process imports the module of the type.
+
+    Then it takes random walks over a few replicas. Their steps are commands; deliveries of operations in any causal
     order, as objects or as bytes, repeated, or too early; merges of present and former states; stabilisation at
     causally stable versions; restarts from bytes; and copies. At the end, every replica and a new one receive
     everything. After every step, this function checks that:
@@ -76,33 +84,30 @@ def check_convergence(
             to such a strategy. The method returns its operation, or None if there was nothing to do.
         specification: a pure function from the visible `History` to the value that belongs to it. If the type allows
             several values (such as any order of concurrent insertions), it may return a predicate on the value instead.
-        replicas: the number of replicas, 2 to 26.
+        replicas: the number of replicas in a walk, 2 to 26.
         refusals: the exceptions with which a method may reject a command; a rejected command must change nothing.
-        max_examples: the number of random walks.
-        max_steps: the maximum number of steps in a walk.
-        seed: makes the walks the same in every run. Without it, the active Hypothesis profile decides: by default each
-            run tries new walks; if the variable `CI` is set, every run tries the same ones (profile `ci`).
+        max_examples: the number of random walks. The number of scripts grows with it, up to that for 1,000 walks.
+            Below 100, there is no second process.
+        max_steps: the maximum number of steps in a walk, and of calls in a script.
+        seed: makes the stories the same in every run. Without it, the active Hypothesis profile decides: by default
+            each run tries new ones; if the variable `CI` is set, every run tries the same ones (profile `ci`).
 
     Raises:
-        Discrepancy: an `AssertionError` whose text is the shortest story found in which a promise is broken.
+        Discrepancy: an `AssertionError` whose text is the shortest story found in which a promise is broken,
+            followed by the rule that the type has probably broken.
         TypeError: `commands` produced a value that is not a command.
     """
+    if is_second_process():  # it imports the module of the type, which may call this function
+        return
+    search(Subject(crdt_type, commands, specification, replicas, refusals), max_examples, max_steps, seed)
 
-    @settings(
-        max_examples=max_examples,
-        deadline=None,
-        database=None,  # its key would be this function for every type
-        report_multiple_bugs=False,
-        verbosity=Verbosity.quiet,  # the story is the report
-        phases=(Phase.generate, Phase.shrink),  # the phase `explain` traces every line, which is ten times slower
-        suppress_health_check=list(HealthCheck),
-    )
-    @given(_discrepancies(crdt_type, commands, specification, replicas, refusals, max_steps))
-    def run(discrepancy: Discrepancy | None) -> None:
+    def report(discrepancy: Discrepancy | None) -> None:
         if discrepancy is not None:
             raise Discrepancy(*discrepancy.args) from discrepancy.__cause__
 
-    (run if seed is None else hypothesis.seed(seed)(run))()
+    walks = _discrepancies(crdt_type, commands, specification, replicas, refusals, max_steps)
+    # The phase `explain` traces every line, which is ten times slower.
+    run_examples(walks, report, max_examples, seed, (Phase.generate, Phase.shrink))
 
 
 @st.composite

@@ -17,12 +17,16 @@ class Member:
         replica: the CRDT itself; another object replaces it when it is read from bytes or copied.
         seen: the indices of the commands that it has seen, as the bits of one integer.
         shown: its value, printed after its last step.
+        suspected: the rule for its latest step that was no call and no delivery, such as a merge. Empty if it has none.
+        origin: the lines of the steps that made it, if the story has forgotten them.
     """
 
     name: str
     replica: Any
     seen: int
     shown: str
+    suspected: str = ""
+    origin: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         return self.name
@@ -34,4 +38,4 @@ class Member:
 
     def kept(self) -> Member:
         """Return a copy of this member. It shares nothing with the original if the type's `copy` is correct."""
-        return Member(self.name, self.replica.copy(self.name), self.seen, self.shown)
+        return Member(self.name, self.replica.copy(self.name), self.seen, self.shown, self.suspected, self.origin)

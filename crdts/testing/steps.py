@@ -37,7 +37,7 @@ class Steps:
         """Let one replica run a command."""
         member = self._member()
         strategy = self._commands if isinstance(self._commands, st.SearchStrategy) else self._commands(member.replica)
-        self._cluster.issue(member, _command(self._draw(strategy)))
+        self._cluster.issue(member, as_command(self._draw(strategy)))
 
     def deliver(self) -> None:
         """Deliver a new operation to one replica."""
@@ -120,7 +120,8 @@ def _below(count: int) -> st.SearchStrategy[int]:
     return st.integers(0, count - 1)
 
 
-def _command(drawn: Any) -> Command:
+def as_command(drawn: Any) -> Command:
+    """Return what a strategy has produced as a `Command`, or raise `TypeError`."""
     if isinstance(drawn, tuple) and len(drawn) == 2 and isinstance(drawn[0], str) and isinstance(drawn[1], tuple):
         return Command(*drawn)
     raise TypeError(f"a command must be a pair (method name, tuple of arguments), not {drawn!r}")

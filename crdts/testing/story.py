@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from contextlib import AbstractContextManager
+from traceback import walk_tb
 from typing import NoReturn
 
+from crdts.testing import rules
 from crdts.testing.command import Command
 
 
@@ -18,15 +21,26 @@ class Story:
 
     Attributes:
         ended: whether a promise was broken, which ends the story.
+        special_rule: the rule for what is special in this story, such as a map. A failure names it first.
     """
 
     def __init__(self) -> None:
         self.ended = False
+        self.special_rule = ""
+        self._suspected = ""
         self._lines: list[str] = []
         self._told: Counter[tuple[str, str]] = Counter()
 
     def __str__(self) -> str:
         return "\n".join(self._lines)
+
+    def __len__(self) -> int:
+        return len(self._lines)
+
+    @property
+    def last_line(self) -> str:
+        """The line of the latest step."""
+        return self._lines[-1]
 
     def name(self, replica_id: str, command: Command) -> str:
         """Return a name for a command in later lines. Repeated commands of one replica get a number."""
@@ -35,8 +49,14 @@ class Story:
         number = self._told[replica_id, text]
         return text if number == 1 else f"{text} (no. {number})"
 
-    def tell(self, line: str) -> AbstractContextManager[None]:
-        """Add a line, and run a block. An error in the block becomes a `Discrepancy` with the story as its text."""
+    def tell(self, line: str, suspected: str = "") -> AbstractContextManager[None]:
+        """Add a line, and run a block. An error in the block becomes a `Discrepancy` with the story as its text.
+
+        Args:
+            line: describes the step.
+            suspected: a rule whose breach in an earlier step can cause an error in this one.
+        """
+        self._suspected = suspected
         self._lines.append(line)
         return self
 
@@ -44,19 +64,34 @@ class Story:
         """Begin the block of `tell`. A generator with `contextmanager` would take longer than many steps."""
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if isinstance(error, Exception) and not isinstance(error, AssertionError):
+        if isinstance(error, Exception) and not isinstance(error, Discrepancy):
             self.ended = True
             self._lines[-1] += f" raised {type(error).__name__}: {error}"
-            raise Discrepancy(str(self)) from error
+            methods = [frame.f_code.co_name for frame, _ in walk_tb(error.__traceback__)]
+            broken = [rules.OF_METHODS[method] for method in methods if method in rules.OF_METHODS]
+            raise Discrepancy("\n".join([str(self), *self._named([self._suspected, *broken[-1:]])])) from error
 
-    def forget(self) -> None:
-        """Remove the last line: its step succeeded and changed nothing."""
-        self._lines.pop()
+    def add(self, line: str) -> None:
+        """Add a line whose step cannot fail."""
+        self._lines.append(line)
 
-    def fail(self, expectation: str) -> NoReturn:
-        """End the story with an expectation that was not met."""
+    def forget(self, count: int = 1) -> None:
+        """Remove the last lines: their steps succeeded and changed nothing."""
+        del self._lines[len(self._lines) - count :]
+
+    def recall(self, lines: Iterable[str]) -> None:
+        """Put forgotten lines back before the last line, because the failure depends on their steps."""
+        self._lines[-1:-1] = [line for line in dict.fromkeys(lines) if line != self._lines[-1]]
+
+    def fail(self, expectation: str, *broken: str, notes: Iterable[str] = ()) -> NoReturn:
+        """End the story with an expectation that was not met, and name the rules of which one is broken."""
         self.ended = True
-        raise Discrepancy(f"{self}\nexpect {expectation}")
+        lines = [str(self), f"expect {expectation}", *(f"note: {note}" for note in notes), *self._named(broken)]
+        raise Discrepancy("\n".join(lines))
+
+    def _named(self, broken: Iterable[str]) -> list[str]:
+        named = filter(None, dict.fromkeys([self.special_rule, *broken]))
+        return [f"{'or ' if place else ''}rule: {rule}" for place, rule in enumerate(named)]
 
     def amend(self, remark: str) -> None:
         """Add a remark to the last line."""

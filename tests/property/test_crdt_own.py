@@ -72,11 +72,11 @@ def is_pinned(history: History) -> bool:
 
 def test_badges_converge():
     commands = st.tuples(st.sampled_from(["pin", "unpin", "clear"]), st.just(()))
-    check_convergence(Badge, commands)
+    check_convergence(Badge, commands, max_examples=20)
 
 
 def test_badges_match_their_specification():
-    check_convergence(Badge, commands, specification=is_pinned)
+    check_convergence(Badge, commands, specification=is_pinned, max_examples=20)
 
 
 @pytest.mark.soak(seconds=10)
@@ -100,4 +100,5 @@ def test_a_bug_is_reported_as_the_shortest_story_that_shows_it():
         "b: unpin",
         "deliver b→a unpin",
         "expect a.value == specification: False != True",
+        "rule: `_effect` and `value` give the value that the specification computes.",
     ]

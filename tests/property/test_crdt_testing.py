@@ -1,4 +1,4 @@
-"""The test kit itself: its steps, its reports, and that it finds each broken promise."""
+"""The test kit itself: its steps, its reports, and that its random walks find each broken promise."""
 
 from math import nan
 
@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from crdts.causality.operation import Operation
 from crdts.errors import CausalityError
 from crdts.sets import ORSet, RWSet
-from crdts.testing import Cluster, Command, Discrepancy, check_convergence
+from crdts.testing import Cluster, Command, Discrepancy, check_convergence, convergence
 from crdts.testing.rendering import rendered
 
 add_x, add_y = Command("add", ("x",)), Command("add", ("y",))
@@ -21,9 +21,11 @@ def or_set(h):
 
 
 def story_of(crdt_type, commands=commands, **arguments):
-    with pytest.raises(Discrepancy) as failure:
-        check_convergence(crdt_type, commands, max_examples=2000, seed=1, **arguments)
-    return str(failure.value).splitlines()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(convergence, "search", lambda *_: None)  # `test_crdt_scripts.py` tests the scripts
+        with pytest.raises(Discrepancy) as failure:
+            check_convergence(crdt_type, commands, max_examples=2000, seed=1, **arguments)
+    return [line for line in str(failure.value).splitlines() if not line.startswith(("note: ", "rule: ", "or rule: "))]
 
 
 # rendering
@@ -153,7 +155,7 @@ def test_commands_may_depend_on_the_replica():
         seen.add(replica.value)
         return st.sampled_from([add_x, *(Command("remove", (each,)) for each in replica.value)])
 
-    check_convergence(ORSet, remove_what_is_there, specification=or_set)
+    check_convergence(ORSet, remove_what_is_there, specification=or_set, max_examples=20)
     assert seen == {frozenset(), frozenset({"x"})}
 
 
@@ -176,7 +178,7 @@ class RefusingTooLate(ORSet):
 
 
 def test_a_rejected_command_is_not_a_failure():
-    check_convergence(Refusing, commands, specification=or_set)
+    check_convergence(Refusing, commands, specification=or_set, max_examples=20)
 
 
 def test_a_rejected_command_that_changed_something_is_a_failure():

@@ -109,7 +109,7 @@ def list_commands(sequence):
 
 @pytest.mark.slow
 def test_the_order_is_a_pure_function_of_the_operations_seen():
-    check_convergence(RGA, list_commands, specification=elements, max_examples=30, max_steps=50)
+    check_convergence(RGA, list_commands, specification=elements, max_examples=12, max_steps=50)
 
 
 # Bytes

@@ -151,7 +151,7 @@ def text_commands(text):
 @pytest.mark.slow
 def test_the_order_is_a_pure_function_of_the_operations_seen():
     check_convergence(
-        Text, text_commands, specification=lambda history: "".join(elements(history)), max_examples=50, max_steps=50
+        Text, text_commands, specification=lambda history: "".join(elements(history)), max_examples=20, max_steps=50
     )
 
 
@@ -195,7 +195,7 @@ def test_in_a_map_too_the_order_is_a_pure_function_of_the_operations_seen():
     def specification(history):
         return lambda value: value.get("k", "") == "".join(elements(history))
 
-    check_convergence(ORMap, map_commands, specification=specification, max_examples=50, max_steps=50)
+    check_convergence(ORMap, map_commands, specification=specification, max_examples=20, max_steps=50)
 
 
 def test_several_insertions_in_one_update_of_a_map_are_one_operation():

@@ -54,8 +54,11 @@ class Observer:
 
     def record(self, issued: Issued) -> None:
         """Add a command to future histories."""
+        try:
+            self.sent.append(issued.operation.to_bytes())
+        except (TypeError, ValueError, OverflowError) as error:
+            self._story.fail(f"an operation that can be encoded: {error}", rules.ARGUMENT)
         self._issued.append(issued)
-        self.sent.append(issued.operation.to_bytes())
 
     def history(self, seen: int) -> History:
         """Return the visible history of a replica that has seen `seen`."""

@@ -6,6 +6,7 @@ from collections import OrderedDict
 from pathlib import Path
 
 import pytest
+from hypothesis import strategies as st
 
 from crdts import Crdt, ORMap, forgetting
 from crdts.testing import Cluster, Command, Discrepancy, check_convergence, rules
@@ -61,6 +62,19 @@ def test_a_correct_type_may_depend_on_writers_times_and_chance(crdt_type):
     check_convergence(
         crdt_type, crdt_type.commands, specification=specification, max_examples=100 if FULL else 6, seed=1
     )
+
+
+def test_a_fault_is_found_if_the_commands_depend_on_the_replica():
+    def commands(palette):
+        return own.call("put", own.COLOURS) | own.call("drop", st.sampled_from(sorted(palette.value) or ["none"]))
+
+    with pytest.raises(Discrepancy, match="rule: `_effect` gives the same result"):
+        check_convergence(own.DropsUnseen, commands, seed=1)
+
+
+def test_an_argument_that_cannot_be_encoded_is_named():
+    with pytest.raises(Discrepancy, match=r"can be encoded: .*\nrule: A method passes only plain values"):
+        check_convergence(own.Siblings, st.just(("put", (2**70,))), max_examples=1)
 
 
 # Counterexamples

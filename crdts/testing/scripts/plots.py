@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import combinations_with_replacement, cycle, islice, product
+from itertools import chain, combinations_with_replacement, cycle, islice, product
 from random import Random
 
 from crdts.testing.command import Command
 from crdts.testing.scripts.pool import Pool
-from crdts.testing.scripts.script import NEW_LOG, TIMES, UNDRAWN, Call, Script
+from crdts.testing.scripts.script import NEW_LOG, SAME_COMMAND, SAME_METHOD, TIMES, UNDRAWN, Call, Script
 from crdts.testing.scripts.subject import Subject
 
 # A shape has one word for each call: its writer, followed by the writers that this one hears first.
@@ -37,10 +37,16 @@ class Plots:
         self._calls_max = calls_max
 
     def scripts(self, effort: int) -> Iterator[Script]:
-        """Yield about seven scripts for each unit of effort, the shortest first."""
-        for group in (self._pairs(3 * effort // 2), self._growing(), self._triples(3 * effort), self._longer(effort)):
-            for script in group:
-                yield script[: self._calls_max]
+        """Return about seven scripts for each unit of effort, the shortest first."""
+        scripts = chain(
+            self._pairs(3 * effort // 2),
+            self._growing(),
+            self._triples(3 * effort),
+            self._mirrored(effort),
+            self._longer(effort),
+            self._large_from_pool(effort),
+        )
+        return (script[: self._calls_max] for script in scripts)
 
     def _pairs(self, count: int) -> Iterator[Script]:
         commands = self._pool.commands if self._pool else []
@@ -70,23 +76,38 @@ class Plots:
         for shape, chosen in islice(cycle(combined), count):
             yield self._timed(_shaped(shape, self._commands(chosen)))
 
+    def _mirrored(self, effort: int) -> Iterator[Script]:
+        """Let two writers make the same two calls. A merge must then tell apart entries that look alike."""
+        if self._pool is None:
+            yield from [_shaped("a b a b", [UNDRAWN, SAME_COMMAND] * 2)] * effort
+            return
+        for methods in islice(cycle(product(self._pool.methods, repeat=2)), effort // 3):
+            first, second = self._commands(methods)
+            yield self._timed(_shaped("a b a b", [first, first, second, second]))
+
     def _longer(self, effort: int) -> Iterator[Script]:
         random = self._random
-        for _ in range(effort):
+        for _ in range(2 * effort // 3):
             yield self._timed(_shaped(random.choice(_SHAPES_OF_FOUR), self._few_commands(4)))
         for _ in range(effort):
             writers = random.choice([("a", "b"), ("a", "b", "c"), ("a", NEW_LOG)])
             yield self._eventful(self._chatting(writers, self._few_commands(random.randint(3, 6)), 0.35))
-        for _ in range(effort):
-            if random.random() < 0.05:
-                yield self._timed(_shaped(_FIVE_WRITERS, self._uniform_commands(5)))
-        for _ in range(effort):
-            if random.random() < 0.03:
-                commands = self._uniform_commands(random.randint(self._calls_max // 3, self._calls_max))
-                yield self._chatting(random.choice(["abc", "abcde"]), commands, 0.15)
-        if self._pool is not None:  # one method alone reaches the largest state
-            for method in [method for method in self._pool.methods if method != "clear"][: effort // 10]:
-                yield self._chatting("ab", self._pool.distinct(random, [method] * self._calls_max), 0.1)
+
+    def large(self) -> Iterator[Script]:
+        """Yield a script with five writers, and one with many calls. Each costs as much as dozens of others."""
+        random = self._random
+        yield self._timed(_shaped(_FIVE_WRITERS, self._uniform_commands(5)))[: self._calls_max]
+        commands = self._uniform_commands(random.randint(3 * self._calls_max // 4, self._calls_max))
+        yield self._chatting(random.choice(["ab", "abc", "abcde"]), commands, 0.15)
+
+    def _large_from_pool(self, effort: int) -> Iterator[Script]:
+        if self._pool is None:
+            return
+        for method in [method for method in self._pool.methods if method != "clear"][: effort // 10]:
+            # One method alone reaches the largest state.
+            yield self._chatting("ab", self._pool.distinct(self._random, [method] * self._calls_max), 0.1)
+        for _ in range(effort // 30):
+            yield from self.large()
 
     def _chatting(self, writers: Sequence[str], commands: Sequence[Command], chance: float) -> Script:
         """Return calls by random writers. Before a call, its writer hears another one with some chance."""
@@ -118,14 +139,12 @@ class Plots:
         if self._random.random() < 0.5:
             return self._commands(self._random.choices(methods, k=count))
         two = self._commands(self._random.sample(methods * (1 if len(methods) > 1 else 2), 2))
-        if self._random.random() < 0.5:  # two writers do the same
-            return [two[place // 2 % 2] for place in range(count)]
         return self._random.choices(two, k=count)
 
     def _uniform_commands(self, count: int) -> list[Command]:
         """Return commands of mostly one method. A state grows only if few calls remove something."""
         if self._pool is None:
-            return [UNDRAWN] * count
+            return [SAME_METHOD] * count
         random, methods = self._random, self._pool.methods
         usual = random.choice([method for method in methods if method != "clear"] or methods)
         chosen = [usual if place < count * 0.8 else random.choice(methods) for place in range(count)]

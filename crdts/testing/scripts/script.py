@@ -15,6 +15,12 @@ DELETE = Command("clear")
 UNDRAWN = Command("")
 """Stands for a command that is drawn when the script is played, because it depends on the replica."""
 
+SAME_COMMAND = Command("", ("same command",))
+"""Like `UNDRAWN`, but if possible the command of the previous call."""
+
+SAME_METHOD = Command("", ("same method",))
+"""Like `UNDRAWN`, but if possible with the first method of the script that is not `clear`."""
+
 NEW_LOG = "a~2"
 """The id under which the node `a` writes after a restore."""
 

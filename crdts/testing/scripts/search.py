@@ -8,8 +8,9 @@ process.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from random import Random
 from typing import Any
@@ -61,15 +62,16 @@ def search(subject: Subject, examples: int, calls_max: int, seed: int | None) ->
         pool = drawn_pool(subject.commands, min(effort, 16), seed, deletes=subject.can_be_deleted)
     player = _Player(subject, keeps_samples=subject.fits_node and effort >= _SECOND_PROCESS_EFFORT)
 
-    def play_drawn(data: st.DataObject) -> None:
+    def play_drawn(scripts: Callable[[Plots], Iterable[Script]], data: st.DataObject) -> None:
+        # Hypothesis needs the same draws for the same earlier choices, so it also draws the source of chance.
         random = data.draw(st.randoms(use_true_random=True))
-        player.play_all(
-            Plots(subject, None, random, calls_max).scripts(1), random, lambda member: _drawn(subject, data, member)
-        )
+        plots = Plots(subject, None, random, calls_max)
+        player.play_all(scripts(plots), random, partial(_drawn, subject, data))
 
     try:
         if pool is None:
-            run_examples(st.data(), play_drawn, max(effort // 2, 1), seed)
+            run_examples(st.data(), partial(play_drawn, lambda plots: plots.scripts(1)), effort // 2 + 1, seed)
+            run_examples(st.data(), partial(play_drawn, Plots.large), effort // 16 + 1, seed)
         else:
             random = Random(0 if seed is None and settings().derandomize else seed)
             player.play_all(Plots(subject, pool, random, calls_max).scripts(effort), random)

@@ -27,7 +27,7 @@ _MARK = "CALLIOPE_SECOND_PROCESS"
 _TIMEOUT_SECONDS = 120
 _SEEDS = range(1, 13)
 _ANSWER = b"\nanswer of the second process\n"  # importing the type's module may print something before it
-_MAIN_GUARD = re.compile(r"""^if __name__ == ["']__main__["']:""", re.MULTILINE)
+_MAIN_GUARD = re.compile(r"""^if __name__ *== *["']__main__["']""", re.MULTILINE)
 
 _PROGRAM = f"import sys; sys.path[:] = sys.argv[2:]; from {__name__} import answer; answer(sys.argv[1])"
 _PROBE = """

@@ -14,11 +14,13 @@ from crdts.testing.cluster import Cluster
 from crdts.testing.command import Command
 from crdts.testing.history import Issued
 from crdts.testing.member import Member
-from crdts.testing.scripts.script import DELETE, NEW_LOG, UNDRAWN, Call, Script
+from crdts.testing.scripts.script import DELETE, NEW_LOG, SAME_COMMAND, SAME_METHOD, Call, Script
 from crdts.testing.scripts.subject import Subject
 
 CommandFor = Callable[[Member], Command | None]
 """Draws a command for a replica; None if there is none."""
+
+_DRAWS_MAX = 6
 
 _SPECIFIED_MAX = 8
 """A specification often takes cubic time. Beyond this number of calls, it is computed only at the end of a script."""
@@ -120,8 +122,8 @@ class Stage(Cluster):
 
     def _call(self, member: Member, call: Call, copy: Any, command_for: CommandFor | None) -> None:
         command: Command | None = call.command
-        if command is UNDRAWN and command_for is not None:
-            command = command_for(member if copy is None else Member.of(member.name, copy))
+        if not call.command.method and command_for is not None:
+            command = self._drawn(member if copy is None else Member.of(member.name, copy), call.command, command_for)
         if command is None:
             return
         self.played.append(call._replace(command=command))
@@ -132,6 +134,22 @@ class Stage(Cluster):
             self.issue(member, command)
         else:
             self._adopt(member, copy, command)
+
+    def _drawn(self, member: Member, wish: Command, command_for: CommandFor) -> Command | None:
+        """Draw a command, if necessary several times. An earlier command itself may not be valid for this replica."""
+        for _ in range(_DRAWS_MAX):
+            command = command_for(member)
+            if command is None or self._fulfils(command, wish):
+                break
+        return command
+
+    def _fulfils(self, command: Command, wish: Command) -> bool:
+        if wish is SAME_COMMAND and self.played:
+            return str(command) == str(self.played[-1].command)
+        if wish is SAME_METHOD:
+            methods = (call.command.method for call in self.played if call.command.method != "clear")
+            return command.method == next(methods, command.method) != "clear"
+        return True
 
     def _adopt(self, member: Member, copy: Any, command: Command) -> None:
         """Change an outdated copy and store it, as `update(key, value)` does."""

@@ -118,7 +118,8 @@ class Cluster:
 
     def deliver(self, member: Member, issued: Issued, *, as_bytes: bool = False) -> None:
         """Apply a new operation whose past the member has seen."""
-        with self.story.tell(self._delivery(member, issued, " as bytes" if as_bytes else ""), member.suspected):
+        line = self._delivery(member, issued, " as bytes" if as_bytes else "")
+        with self.story.tell(line, member.suspected, rules.EFFECT):
             operation = self._transported(issued, as_bytes=as_bytes)
             if member.replica.apply(operation) is not True:
                 self.story.fail("apply to return True: the operation is new")
@@ -157,7 +158,7 @@ class Cluster:
     def merge(self, member: Member, other: Member) -> None:
         """Join the present or a former state of another replica into this one."""
         former = "former " if other in self.left_behind else ""
-        with self.story.tell(f"merge {member.name}←{former}{other}"):
+        with self.story.tell(f"merge {member.name}←{former}{other}", rules.JOIN):
             member.replica.merge(other.replica)
             member.seen |= other.seen
             member.suspected = rules.JOIN
@@ -175,14 +176,14 @@ class Cluster:
         stable_version = self.stable_version(member.seen)
         if version is not None:
             stable_version = stable_version.meet(version)
-        with self.story.tell(f"stabilize {member.name} at {rendered(stable_version)}"):
+        with self.story.tell(f"stabilize {member.name} at {rendered(stable_version)}", rules.FOLD):
             member.replica.stabilize(stable_version)
             member.suspected = rules.FOLD
             self._check(member)
 
     def read_back(self, member: Member) -> None:
         """Replace a replica by one read from its bytes."""
-        with self.story.tell(f"{member.name} from its bytes"):
+        with self.story.tell(f"{member.name} from its bytes", rules.BYTES):
             before = member.kept()
             member.replica = self._type.from_bytes(member.replica.to_bytes(), member.name)
             member.suspected = rules.BYTES
@@ -191,7 +192,7 @@ class Cluster:
 
     def leave_behind(self, member: Member) -> None:
         """Replace a replica by its copy. The original must not change any more, and may be merged later."""
-        with self.story.tell(f"{member.name} becomes its copy"):
+        with self.story.tell(f"{member.name} becomes its copy", rules.JOIN):
             before = Member(member.name, member.replica, member.seen, member.shown)
             member.replica = before.replica.copy(member.name)
             member.suspected = rules.JOIN
@@ -222,7 +223,7 @@ class Cluster:
         line = f"merge copies: {name}"
         origin = (*one.origin, *other.origin, line)
         joined = Member(name, one.replica.copy("joined"), one.seen | other.seen, "", rules.JOIN, origin)
-        with self.story.tell(line):
+        with self.story.tell(line, rules.JOIN):
             joined.replica.merge(other.replica)
             self._check(joined)
         self.story.forget()

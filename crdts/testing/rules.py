@@ -28,16 +28,3 @@ ADOPTION = (
 )
 NEW_LOG = "`_effect` treats each `operation.replica_id` as a separate writer: a restored node writes under a new id."
 HASH = "`_effect` and `value` do not depend on `hash()` or on the order of a set, which differ between processes."
-
-OF_METHODS = {
-    "_check": ACTIONS,
-    "_effect": EFFECT,
-    "_reset": RESET,
-    "_join": JOIN,
-    "_dump": BYTES,
-    "_load": BYTES,
-    "_fold": FOLD,
-    "_tidy": FOLD,
-    "value": VALUE,
-}
-"""The rule to name if an error comes out of a method."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
-from traceback import walk_tb
 from typing import NoReturn
 
+from crdts.errors import MalformedOperationError
 from crdts.testing import rules
 from crdts.testing.command import Command
 
@@ -27,7 +27,7 @@ class Story:
     def __init__(self) -> None:
         self.ended = False
         self.special_rule = ""
-        self._suspected = ""
+        self._suspected: tuple[str, ...] = ()
         self._lines: list[str] = []
         self._told: Counter[tuple[str, str]] = Counter()
 
@@ -49,12 +49,12 @@ class Story:
         number = self._told[replica_id, text]
         return text if number == 1 else f"{text} (no. {number})"
 
-    def tell(self, line: str, suspected: str = "") -> AbstractContextManager[None]:
+    def tell(self, line: str, *suspected: str) -> AbstractContextManager[None]:
         """Add a line, and run a block. An error in the block becomes a `Discrepancy` with the story as its text.
 
         Args:
             line: describes the step.
-            suspected: a rule whose breach in an earlier step can cause an error in this one.
+            suspected: the rules to name after such an error.
         """
         self._suspected = suspected
         self._lines.append(line)
@@ -67,9 +67,9 @@ class Story:
         if isinstance(error, Exception) and not isinstance(error, Discrepancy):
             self.ended = True
             self._lines[-1] += f" raised {type(error).__name__}: {error}"
-            methods = [frame.f_code.co_name for frame, _ in walk_tb(error.__traceback__)]
-            broken = [rules.OF_METHODS[method] for method in methods if method in rules.OF_METHODS]
-            raise Discrepancy("\n".join([str(self), *self._named([self._suspected, *broken[-1:]])])) from error
+            is_rejected = isinstance(error, MalformedOperationError) and rules.EFFECT in self._suspected
+            broken = [rules.ACTIONS] if is_rejected else self._suspected
+            raise Discrepancy("\n".join([str(self), *self._named(broken)])) from error
 
     def add(self, line: str) -> None:
         """Add a line whose step cannot fail."""

@@ -282,8 +282,11 @@ MUTANTS = [
     FirstComeRichText,
 ]
 
-STORY_LINES_MAX = 15
-"""How long the story of a bug may be. How far a failure shrinks differs between releases of Hypothesis."""
+STORY_LINES_MAX = 30
+"""How long the story of a bug may be: a faulty merge needs the deliveries to three replicas.
+
+How far a failure shrinks differs between releases of Hypothesis.
+"""
 
 LONG_HUNTS = {
     ForgetfulGSet,

@@ -64,7 +64,7 @@ class SameCalls:
         a, story = self._type("a"), self._story()
         operations = _run(a, self._commands)
         older = a.copy("b")
-        with story.tell("a: clear, as when its key is deleted"):
+        with story.tell("a: clear, as when its key is deleted", rules.RESET):
             operations.append(a.clear())
             _expect(story, "a.value to be empty", a, _shown(self._type("a")), rules.RESET)
         b = older.copy()
@@ -74,7 +74,7 @@ class SameCalls:
         with story.tell("deliver a→b clear"):
             b.apply(operations[-1])
             shown, kept = _shown(b), b.copy()
-        with story.tell("b joins the state that a had before the clear"):
+        with story.tell("b joins the state that a had before the clear", rules.JOIN):
             forgetting.join(b, older)
             _expect(story, "b.value unchanged", b, shown, rules.JOIN)
         if forgetting.can_forget(a):
@@ -107,7 +107,7 @@ class SameCalls:
         expected, story = self._alone(), self._story()
         together = Together(self._commands, ())
         try:
-            with story.tell(f"m is a new ORMap; m: update {KEY!r}, {self._type.__name__}, {together}"):
+            with story.tell(f"m is a new ORMap; m: update {KEY!r}, {self._type.__name__}, {together}", rules.IN_MAP):
                 found = self._in_map([together])
         except Discrepancy as discrepancy:
             if refuses_maps(discrepancy):
@@ -148,7 +148,7 @@ class SameCalls:
         story = Story()
         for line in ("copy is a copy of a", f"a: {first[0]}", *(f"copy: {command}" for command in later)):
             story.add(line)
-        with story.tell("a adopts the changes of copy, as `update(key, value)` does"):
+        with story.tell("a adopts the changes of copy, as `update(key, value)` does", rules.ADOPTION):
             try:
                 sent += a._adopt_from(copy, changes, NOTHING_SEEN)  # noqa: SLF001 - as a node does
             except InsufficientRightsError:

@@ -115,7 +115,7 @@ class Stage(Cluster):
         self.tidy(next(each for each in self.members if each is not member))
 
     def _restore(self, member: Member, other: Member) -> None:
-        with self.story.tell(f"{member} from the bytes of {other}"):
+        with self.story.tell(f"{member} from the bytes of {other}", rules.BYTES):
             member.replica = self._type.from_bytes(other.replica.to_bytes(), member.name)
             member.seen, member.suspected = other.seen, rules.BYTES
             self._check(member)
@@ -156,12 +156,13 @@ class Stage(Cluster):
         self._leave_unspecified()
         self.story.special_rule = rules.ADOPTION
         before = Member(member.name, copy.copy(), member.seen, "")
+        refusals: tuple[type[Exception], ...] = (*self._refusals, InsufficientRightsError)
         with self.story.tell(f"{member}: {command} on a copy from before its last call, which {member} then adopts"):
             try:
                 operation = self._run(copy, command)
                 made = [] if operation is None else [operation]
                 adopted = member.replica._adopt_from(copy, made, NOTHING_SEEN)  # noqa: SLF001 - as a node does
-            except (*self._refusals, InsufficientRightsError) as refusal:
+            except refusals as refusal:
                 self.story.amend(f" is refused ({type(refusal).__name__})")
                 adopted = []
             for operation in adopted:
@@ -171,14 +172,14 @@ class Stage(Cluster):
     def _run(self, replica: Any, command: Command) -> Any:
         """Run a command. As on a node, the replica has a clock only meanwhile."""
         command = Command(command.method, detached(command.args))  # other scripts use the same command
-        if not self._subject.fits_node or replica._root.time is not None:  # noqa: SLF001 - the author has set a clock
+        if not self._subject.fits_node or _clock_of(replica) is not None:  # the author has set a clock
             return command(replica)
         clock = self._now
         replica.use_time(clock)
         try:
             return command(replica)
         finally:
-            if replica._root.time is clock:  # noqa: SLF001 - unless the command has set its own
+            if _clock_of(replica) is clock:  # unless the command has set its own
                 replica.use_time(None)
 
     def _now(self) -> float | None:
@@ -191,3 +192,7 @@ class Stage(Cluster):
     def _leave_unspecified(self) -> None:
         """Keep the next operation from the specification, which knows only the author's commands and no times."""
         self._observer.unspecified |= 1 << len(self.issued)
+
+
+def _clock_of(replica: Any) -> Any:
+    return replica._root.time  # noqa: SLF001 - `use_time` has no getter

@@ -10,7 +10,7 @@ from crdts.maps import ORMap
 from crdts.testing import Cluster
 from crdts.testing.order import Orders
 from tests.property.crdt_subjects import SUBJECTS, Subject, command, one_of
-from tests.property.crdt_walks import check_plans
+from tests.property.crdt_walks import check_as_a_user, check_plans
 from tests.scale import scaled
 
 every_type = pytest.mark.parametrize("subject", SUBJECTS.values(), ids=SUBJECTS)
@@ -26,6 +26,13 @@ def test_replicas_converge_to_what_the_specification_says(subject: Subject):
 @pytest.mark.release_check(sample=9)
 def test_replicas_converge_to_what_the_specification_says_in_many_stories(subject: Subject):
     check_plans(subject, examples=scaled(1000))
+
+
+@every_type
+@pytest.mark.soak
+@pytest.mark.release_check(sample=3)
+def test_every_type_passes_the_check_that_users_run(subject: Subject):
+    check_as_a_user(subject, max_examples=scaled(100))
 
 
 @every_type

@@ -9,6 +9,7 @@ from typing import Any
 from crdts.counters.bounded import BoundedCounter
 from crdts.counters.plain import GCounter, PNCounter
 from crdts.flags import DWFlag, EWFlag
+from crdts.json_document import Json
 from crdts.lww_map import LWWMap
 from crdts.maps import ORMap
 from crdts.or_list import ORList
@@ -34,6 +35,7 @@ from tests.property.crdt_specifications import (
     or_set,
     set_text,
 )
+from tests.property.json_model import json_document, saves, saves_with_texts
 from tests.property.rich_text_model import rich_text
 from tests.property.tree_model import tree
 
@@ -279,6 +281,9 @@ SUBJECTS = {
     "ORMap of a Tree": in_map(Tree, tree_edits, tree),
     "RichText": Subject(RichText, formatting, rich_text),
     "ORMap of a RichText": in_map(RichText, formatting, rich_text),
+    "Json": Subject(Json, saves, json_document),
+    "Json with texts": Subject(Json, saves_with_texts, json_document),
+    "ORMap of a Json": in_map(Json, saves_with_texts, json_document),
     "Text that is set as a whole": Subject(ORMap, text_settings, set_text),
     "ORMap of clashing types": Subject(ORMap, clashing, or_map, refusals=(*REFUSALS, TypeError)),
 }

@@ -8,8 +8,10 @@ import pytest
 from crdts.causality.operation import Operation
 from crdts.counters.bounded import BoundedCounter
 from crdts.counters.plain import GCounter, PNCounter
+from crdts.documents.codec import unpacked
 from crdts.dots import DotSets, DotValues, Join, Stable
 from crdts.flags import DWFlag, EWFlag
+from crdts.json_document import Json
 from crdts.lww_map import LWWMap
 from crdts.maps import ORMap
 from crdts.or_list import ORList
@@ -253,6 +255,17 @@ class FirstComeRichText(RichText):
         super()._effect(action, argument, operation)
 
 
+class FirstComeJson(Json):
+    """The write that arrives last wins."""
+
+    __slots__ = ()
+
+    def _effect(self, action, argument, operation):
+        for path, _ in unpacked(argument[1]):
+            self._store.drop(path, lambda _: True)
+        super()._effect(action, argument, operation)
+
+
 MUTANTS = [
     AddingGCounter,
     OneSidedPNCounter,
@@ -280,6 +293,7 @@ MUTANTS = [
     ShortText,
     GreedyTree,
     FirstComeRichText,
+    FirstComeJson,
 ]
 
 STORY_LINES_MAX = 30
@@ -303,6 +317,7 @@ LONG_HUNTS = {
     HauntedORMap,
     GreedyTree,
     FirstComeRichText,
+    FirstComeJson,
 }
 """Those that take seconds."""
 

@@ -158,6 +158,7 @@ inner = one_of(
 ALONE = {
     **{name: subjects.SUBJECTS[name] for name in ("Text", "RGA whose elements move", "LWWMap", "ORSet", "RWSet")},
     **{name: subjects.SUBJECTS[name] for name in ("Tree", "RichText", "ORMap of a Tree", "ORMap of a RichText")},
+    **{name: subjects.SUBJECTS[name] for name in ("Json with texts", "ORMap of a Json")},
     "ORMap": Subject(ORMap, inner, None),
     "ORList": Subject(ORList, nested_items, None),
 }

@@ -9,6 +9,8 @@ import pytest
 import crdts
 from crdts import Crdt, LWWMap, ORList, ORMap, ORSet, PNCounter, RichText, Text, Tree
 from replication.commands.repair.carrying import Actions, Carrier, Part
+from tests.property.choices import Choices
+from tests.property.json_model import saves
 
 Step = Callable[[Any, Random], object]
 
@@ -85,6 +87,7 @@ MERGED: dict[str, Step] = {
     "LWWMap": on_fields,
     "ORMap": on_map,
     "Tree": on_tree,
+    "Json": lambda value, random: saves(Choices(random.randbytes(4)), value)(value),
 }
 SEQUENCES: dict[str, Step] = {"Text": on_text, "RGA": on_text, "ORList": on_items, "RichText": on_formats}
 

@@ -1,0 +1,147 @@
+"""`View`: a document as it is read from its cells.
+
+A view never changes. The next one shares all nodes that are not above a changed cell. So a small change costs little,
+and copies of a document share their view, also between threads.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from crdts.documents.cells import MISSING, POSITION, ROOT, is_container, key_of, parent_of, text_name
+from crdts.trees.positions import Rank, rank_of
+
+
+class Node(NamedTuple):
+    """What is stored at a path and below it.
+
+    Attributes:
+        content: The content of its cell, or `MISSING`.
+        value: Its plain value, or `MISSING`.
+        key: Its key, if it is an entry of a dict.
+        rank: Its rank, if it is an item with a position. The second part of a rank is the item's path.
+        children: The nodes directly below it by their paths, also those that are not shown.
+        ranks: If it is a list, the ranks of its items in order.
+        orphans: The paths below it that cannot be shown again, nor can anything below these.
+    """
+
+    content: Any = MISSING
+    value: Any = MISSING
+    key: str | None = None
+    rank: Rank | None = None
+    children: Mapping[str, "Node"] = {}
+    ranks: Sequence[Rank] = ()
+    orphans: tuple[str, ...] = ()
+
+    def child(self, path: str) -> "Node":
+        """Return a node directly below; `NOTHING` if there is none."""
+        return self.children.get(path, NOTHING)
+
+    def below(self) -> Iterator[str]:
+        """Yield the paths of all cells below it."""
+        for path, child in self.children.items():
+            if child.content is not MISSING:
+                yield path
+            yield from child.below()
+
+
+NOTHING = Node()
+
+
+class View(NamedTuple):
+    """A document at one moment.
+
+    Attributes:
+        root: The node of the whole document.
+        texts: The names of the texts by the paths of their cells, also those in writes that have lost.
+    """
+
+    root: Node = NOTHING
+    texts: Mapping[str, Collection[str]] = {}
+
+    def node_at(self, path: str) -> Node:
+        """Return the node at a path; `NOTHING` if there is none."""
+        return self.root if path == ROOT else self.node_at(parent_of(path)).child(path)
+
+    def updated(
+        self, paths: Iterable[str], contents: Callable[[str], Sequence[Any]], text: Callable[[str], str] = str
+    ) -> "View":
+        """Return the view after some cells, or their texts, have changed.
+
+        Args:
+            paths: The paths of these cells.
+            contents: Returns the contents of the concurrent writes of a cell, the winner first.
+            text: Returns a text by its name.
+        """
+        update = _Update(paths, contents, text, dict(self.texts))
+        return View(update.node(ROOT, self.root), update.texts)
+
+
+class _Update:
+    """Builds new nodes for changed cells, and for the cells above them."""
+
+    def __init__(
+        self,
+        paths: Iterable[str],
+        contents: Callable[[str], Sequence[Any]],
+        text: Callable[[str], str],
+        texts: dict[str, Collection[str]],
+    ) -> None:
+        self._contents, self._text, self.texts = contents, text, texts
+        self._changed = defaultdict[str, set[str]](set)
+        for changed in paths:
+            path = changed
+            while path and path not in (siblings := self._changed[parent := parent_of(path)]):
+                siblings.add(path)
+                path = parent
+
+    def node(self, path: str, old: Node) -> Node:
+        contents = self._contents(path)
+        content = value = contents[0] if contents else MISSING
+        if type(content) is tuple or len(contents) > 1 or path in self.texts:
+            self._note_texts(path, contents)
+            value = content if (name := text_name(content)) is None else self._text(name)
+        children = self._children(path, old) if path in self._changed else old.children
+        if not children and not is_container(content):
+            return NOTHING if content is MISSING else Node(content, value, key_of(path))
+
+        shown = [child for child in children.values() if child.content is not MISSING]
+        ranks: Sequence[Rank] = ()
+        if type(content) is dict:
+            value = dict(sorted([(child.key, child.value) for child in shown if child.key is not None]))
+        elif content == ():
+            ranks = sorted([child.rank for child in shown if child.rank])
+            value = [children[item].value for _, item in ranks]
+        key, position = key_of(path), children.get(path + POSITION, NOTHING).content
+        rank = rank_of(position, path) if key is None and type(position) is bytes else None
+        return Node(content, value, key, rank, children, ranks, _orphans(path, contents, children))
+
+    def _children(self, path: str, old: Node) -> dict[str, Node]:
+        children = dict(old.children)
+        for child in self._changed[path]:
+            node = children[child] = self.node(child, children.get(child, NOTHING))
+            if node is NOTHING:
+                del children[child]
+        return children
+
+    def _note_texts(self, path: str, contents: Sequence[Any]) -> None:
+        if names := [name for name in map(text_name, contents) if name is not None]:
+            self.texts[path] = names
+        else:
+            self.texts.pop(path, None)
+
+
+def _orphans(path: str, contents: Sequence[Any], children: Mapping[str, Node]) -> tuple[str, ...]:
+    if not contents:
+        return tuple(children)
+    position = path + POSITION
+    # A dict or list that has lost counts: it is shown again if a removal has seen only the winner.
+    if not any(map(is_container, contents)):
+        return tuple([child for child in children if child != position])
+    orphans: list[str] = []
+    for child, node in children.items():
+        if node.key is None and node.rank is None and child != position:  # an item without a position
+            orphans.append(child)
+        elif node.orphans:
+            orphans += node.orphans
+    return tuple(orphans)

@@ -1,0 +1,111 @@
+"""A field that is annotated with `Json`: an `LWWMap` that holds the cells of `crdts.documents.cells`.
+
+It is no `Json`, because one value of an unknown type would make the whole record unreadable for older releases. So it
+has only the map's own actions, and no texts. A cell is dropped by a removal whose timestamp is below that of every
+write. It replaces the writes that it has seen, and beats no other, so a dict that is added concurrently stays whole.
+"""
+# ruff: noqa: SLF001 - a field is written as a document is
+
+from collections.abc import Iterator, Mapping
+from math import inf, nextafter
+from typing import Any
+
+from crdts import LWWMap, ORMap
+from crdts.causality.wire import encode
+from crdts.documents.cells import DEFAULT_TIME, MISSING, ROOT, Cells, Changes
+from crdts.documents.codec import is_path
+from crdts.documents.plan import Plan
+from crdts.documents.values import copy_of, plain_of
+from crdts.documents.view import View
+from crdts.json_document import rebased
+from crdts.registers import Timestamp
+
+_REMOVAL_TIME = DEFAULT_TIME - 1
+
+_OPERATION_BYTES = 256 * 1024
+"""A large change is divided into operations of about this size, well below what a node accepts."""
+
+
+def are_cells(entries: Mapping[Any, Any]) -> bool:
+    """Return whether the entries of a map can be those of a document. They can if there are none."""
+    return all(map(is_path, entries))
+
+
+def is_document(entries: Mapping[Any, Any]) -> bool:
+    """Return whether the entries of a map are those of a document, and not of a field that is a `dict`."""
+    return ROOT in entries and are_cells(entries)
+
+
+def read_document(entries: Mapping[str, Any]) -> Any:
+    """Return the value of a field from the entries of its map, or `MISSING`."""
+
+    def contents(path: str) -> tuple[Any, ...]:
+        content = entries.get(path, MISSING)
+        # Entries that were decoded for the index, without a map, have [] for ().
+        return () if content is MISSING else (() if content == [] else content,)
+
+    value = View().updated(entries, contents).root.value
+    return value if value is MISSING else copy_of(value)
+
+
+def merged_document(was: Any, new: Any, current: Any) -> Any:
+    """Return the current value of a field with the changes that lead from `was` to `new`."""
+    return copy_of(rebased(plain_of(was), plain_of(new), plain_of(current)))
+
+
+def write_document(record: ORMap[str], name: str, new: Any, stored: Any = None, newest: Any = None) -> None:
+    """Write what differs from the stored value of a field.
+
+    Args:
+        record: the record.
+        name: the stored name of the field.
+        new: its value; `MISSING` removes it.
+        stored: its map, if the record has one.
+        newest: its map in a later value of the record, if any. The changes win against the writes in it.
+
+    Raises:
+        ValueError: the value cannot be stored; nothing has changed.
+    """
+    cells = _cells(stored)
+    view = View().updated(cells.store.held, cells.contents)
+    plan = Plan(view, record)
+    try:
+        has_changes = plan.add(view.root.value, new if new is MISSING else plain_of(new, name, view.root.value))
+    except TypeError as error:
+        raise ValueError(str(error)) from None
+    if not has_changes:
+        return
+    timestamp = plan.timestamp(cells)
+    if newest is not stored:
+        timestamp = _after_unseen(timestamp, plan.changes, cells, _cells(newest))
+    for actions in _divided(timestamp, plan.changes):
+        record._prepare("update", (name, LWWMap.type_name, actions))
+
+
+def _cells(part: Any) -> Cells:
+    entries: LWWMap[str, Any] = part if isinstance(part, LWWMap) else LWWMap("-")
+    return Cells(entries._writes, entries._clock.table)
+
+
+def _after_unseen(timestamp: Timestamp, changes: Changes, cells: Cells, newest: Cells) -> Timestamp:
+    """Return a timestamp that beats the writes that only the newest cells have, whatever their clocks showed."""
+    for path in changes:
+        seen = {cells.table.unpack(write.dot) for write in cells.writes(path)}
+        for write in newest.writes(path):
+            if write.timestamp >= timestamp and newest.table.unpack(write.dot) not in seen:
+                timestamp = nextafter(write.timestamp, inf)
+    return timestamp
+
+
+def _divided(timestamp: Timestamp, changes: Changes) -> Iterator[tuple[Any, ...]]:
+    """Yield the actions of the map, in a tuple for each operation."""
+    actions, byte_count = list[tuple[str, Any]](), 0
+    for path, content in changes.items():
+        action = ("remove", (path, _REMOVAL_TIME)) if content is MISSING else ("assign", (path, timestamp, content))
+        size = len(encode(action))
+        if actions and byte_count + size > _OPERATION_BYTES:
+            yield tuple(actions)
+            actions, byte_count = [], 0
+        actions.append(action)
+        byte_count += size
+    yield tuple(actions)

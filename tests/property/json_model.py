@@ -9,6 +9,7 @@ All items have ids, and a text consists of lines that all differ. So a document 
 
 from collections.abc import Callable, Iterator
 from copy import deepcopy
+from itertools import combinations
 from typing import Any, NamedTuple
 
 from crdts.testing import Command, History, Issued
@@ -37,7 +38,7 @@ def saves(choices: Choices, replica: Any, key: str | None = None, kind: type[Com
     document = deepcopy(replica.value if key is None else replica.value.get(key, {}))
     for number in range(choices.between(1, 2)):
         line = f"{replica.replica_id}{replica.version[replica.replica_id]}x{number}x{choices.below(256)}\n"
-        _edit(choices, choices.pick([*_containers(document)]), line)
+        _edit(choices, choices.pick([*_containers(document)]), line, may_edit_text=number == 0)
     return kind("set", (document,))
 
 
@@ -52,7 +53,8 @@ def _containers(value: Any) -> Iterator[Any]:
             yield from _containers(part)
 
 
-def _edit(choices: Choices, container: Any, line: str) -> None:
+def _edit(choices: Choices, container: Any, line: str, *, may_edit_text: bool) -> None:
+    """Make one edit. A save edits a text only once, because `Text.set` would merge a replaced line by its words."""
     if isinstance(container, list):
         item_id = choices.below(3)
         item = next((each for each in container if each["id"] == item_id), None)
@@ -61,7 +63,7 @@ def _edit(choices: Choices, container: Any, line: str) -> None:
         if item is None or choices.flip():
             container.insert(choices.between(0, len(container)), item or {"id": item_id, "a": 0})
         return
-    key = choices.pick(["a", "a", "b", TEXT_KEY])
+    key = choices.pick(["a", "a", "b", TEXT_KEY if may_edit_text else "b"])
     if key in container and choices.below(3) == 0:
         del container[key]
     elif key == TEXT_KEY:
@@ -184,7 +186,10 @@ def _merged_lines(h: History, saves: list[Save], place: Place) -> Iterator[str]:
 
 
 def _keeps_orders(h: History, saves: list[Save], document: Any, place: Place) -> bool:
-    """Items keep the order that a save gave them, unless a save that it has not seen adds them or moves any item."""
+    """Items keep the order that a save gave them, unless a save that it has not seen adds them or moves any item.
+
+    An item that two saves have added concurrently is left out: a removal of one addition shows the place of the other.
+    """
 
     def ids(value: Any) -> list[int]:
         items = value_at(value, place)
@@ -193,9 +198,14 @@ def _keeps_orders(h: History, saves: list[Save], document: Any, place: Place) ->
     def agree(one: list[int], other: list[int]) -> bool:
         return [each for each in one if each in other] == [each for each in other if each in one]
 
+    def added_by(each: Issued) -> set[int]:
+        return {*ids(each.args[0])} - {*ids(each.past_value)}
+
+    pairs = [(one, other) for one, other in combinations(h.of("set"), 2) if h.concurrent(one, other)]
+    added_twice = {item for one, other in pairs for item in added_by(one) & added_by(other)}
     for save in saves:
         unseen = [each.issued for each in saves if each is not save and not h.before(each.issued, save.issued)]
-        added = {item for each in unseen for item in ids(each.args[0]) if item not in ids(each.past_value)}
+        added = added_twice.union(*map(added_by, unseen))
         has_moves = not all(agree(ids(each.past_value), ids(each.args[0])) for each in unseen)
         if not has_moves and not agree([each for each in ids(save.issued.args[0]) if each not in added], ids(document)):
             return False

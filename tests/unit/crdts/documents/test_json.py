@@ -109,6 +109,16 @@ def test_the_next_change_drops_what_an_edit_has_left_of_a_removed_dict_and_text(
     assert b"secret" not in ana.to_bytes()
 
 
+def test_a_new_text_shares_no_words_with_the_remains_of_a_removed_one_which_another_replica_drops():
+    ana, ben = replicas()
+    edit(ana, notes=...)
+    edit(ben, notes="one two three and four")
+    merged(ana, ben)
+    edit(ana, notes="five and four")
+    edit(ben, mark=1)
+    assert merged(ana, ben)["notes"] == "five and four"
+
+
 def test_an_item_without_an_id_is_recognised_by_half_of_its_leaves():
     ana, ben = replicas({"rows": [{"a": 1, "b": 1}, {"a": 2, "b": 2}]})
     edit(ana, rows=[{"a": 2, "b": 2}, {"a": 1, "b": 7}])

@@ -15,7 +15,7 @@ from crdts import Json
 from replication import Node
 
 ITEMS = 950
-"""So many items have 50 kB as JSON."""
+"""So many items have about 50 kB as JSON."""
 
 SAVES = 20
 

@@ -44,6 +44,7 @@ class Thing:
     steps: Annotated[list[dict[str, Any]], Json]
 
 
+@pytest.mark.release_check
 def test_an_old_node_keeps_a_document_and_passes_it_on_also_in_a_snapshot(site, ledger, old, new):
     wanted = {"editor": {"size": 14}, "plugins": ["git", "maps"]}
 
@@ -67,7 +68,8 @@ def test_an_old_node_keeps_a_document_and_passes_it_on_also_in_a_snapshot(site, 
     check(relay)
 
 
-def test_an_old_device_edits_the_other_fields_of_a_record_through_an_old_hub(site, old, tmp_path):
+def test_an_old_hub_passes_documents_on_and_an_old_device_edits_the_other_fields_of_a_record(site, old, tmp_path):
+    site.expected_warnings.append(r"crdts\.Json")
     hub = site.hub().start(old)
     hub.do("add_space")
     secrets = {name: hub.do("add_device", name) for name in ("till", "van", "office")}
@@ -81,18 +83,20 @@ def test_an_old_device_edits_the_other_fields_of_a_record_through_an_old_hub(sit
         ):
             things = await records.collection("things", Thing)
             await records.sync()
-            yield things
+            yield node.replicator, things
             await records.sync()
 
     async def begin():
-        async with visit("till") as things:
+        async with visit("till") as (keys, things):
+            await keys.update("settings", Json, lambda settings: settings.set({"notes": "Hi"}, text=["notes"]))
             await things.insert(Thing(1, [{"id": 1}, {"id": 2, "done": False}]), id="a")
             async with things.edit("a") as record:
                 record.steps = [{"id": 2, "done": True}]
 
     async def end():
         for name in ("office", "van"):  # a new device, and an upgraded one
-            async with visit(name) as things:
+            async with visit(name) as (keys, things):
+                assert (await keys.get("settings", Json)).value == {"notes": "Hi"}
                 assert await things.find() == {"a": Thing(2, [{"id": 2, "done": True}])}
 
     asyncio.run(begin())

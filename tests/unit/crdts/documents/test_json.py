@@ -322,6 +322,18 @@ def test_an_undone_removal_brings_a_concurrent_edit_back_although_its_writer_dro
     assert merged(ana, ben)["db"] == {"host": "a", "port": 2}
 
 
+def test_undoing_a_dict_that_another_writer_has_added_too_leaves_it_whole():
+    ana, ben = replicas()
+    history = UndoHistory(ben)
+    edit(ana, new={"a": 1})
+    with history.step():
+        edit(ben, new={"b": 2}, mark=1)
+    ben.merge(ana)
+    history.undo()
+    edit(ana, new=...)
+    assert merged(ana, ben) == changed(START, new={"b": 2})
+
+
 def test_undoing_the_first_content_keeps_the_entries_of_others():
     ana = Json("ana")
     history = UndoHistory(ana)

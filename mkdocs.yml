@@ -145,6 +145,7 @@ nav:
   - Use CRDTs:
       - replicas/crdts.md
       - replicas/sets-maps-and-lists.md
+      - replicas/json.md
       - replicas/trees.md
       - replicas/rich-text.md
       - replicas/undo.md

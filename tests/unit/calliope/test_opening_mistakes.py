@@ -8,6 +8,7 @@ import pytest
 
 from calliope import EventEncodingError, Journal, Sink, Source
 from replication import Node
+from replication.records import Records
 from replication.spaces import Hub
 
 OPENED = {Journal: {}, Node: {"replica_id": "a"}, Hub: {}}
@@ -41,6 +42,11 @@ def test_a_subclass_may_take_a_path():
     assert copy.copy(Shop(Path("shop.db"))).path == Path("shop.db")
 
 
+@dataclass
+class Sale:
+    cents: int
+
+
 class Plain:
     pass
 
@@ -63,3 +69,12 @@ def test_the_main_objects_say_what_they_are():
     assert "secret" not in repr(Journal.open("postgresql://ana:secret@db/shop"))
     assert repr(Sink.fold(0, max)) == "<Sink.fold>"
     assert "async for" in repr(Source.of(1))
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+async def test_the_parts_of_a_node_name_their_replica(tmp_path):
+    async with Node.open("memory://", replica_id="till") as node, Records.open(node, tmp_path / "index") as records:
+        assert repr(node.replicator) == "<Replicator of 'till'>"
+        assert repr(records) == f"<Records of {node!r}>"
+        assert repr(await records.collection("sales", Sale)) == "<Collection 'sales' of Sale>"

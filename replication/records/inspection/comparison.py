@@ -80,20 +80,24 @@ def _compared(one: FoundKey, other: FoundKey) -> ComparedKey:
     # Equal versions alone prove nothing: after a deleted key has forgotten its writers, a version can occur again.
     if one.entries != other.entries or one.value.version != other.value.version:
         return ComparedKey(key, "behind")
-    outcome = _outcome_of_values(one.value, other.value)
+    outcome = outcome_of_values(one.value, other.value)
     return ComparedKey(key, outcome, (one.value, other.value) if outcome == "different" else None)
 
 
-def _outcome_of_values(one: Crdt, other: Crdt) -> Outcome:
-    """Compare what two replicas show. Their states may differ in details that no reader sees."""
+def outcome_of_values(one: Crdt, other: Crdt) -> Outcome:
+    """Compare what two replicas show. Their states may differ in details that no reader sees.
+
+    The outcome is "unreadable" if `==` cannot tell whether the values differ. `check_application` uses this too.
+    """
     if one.type_name != other.type_name:
         return "different"
     try:
-        if one.value == other.value:
+        value, other_value = one.value, other.value
+        if value == other_value:
             return "equal"
         if _has_comparable_value(one):
             return "different"
-        return "equal" if one == other else "unreadable"
+        return "equal" if one == other or repr(value) == repr(other_value) else "unreadable"
     except Exception:  # an application's `value` or `==` can fail in any way
         return "unreadable"
 

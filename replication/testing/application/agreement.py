@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from calliope.stores.record import Selection
 from crdts import Crdt
+from replication.records.inspection.comparison import outcome_of_values
 from replication.testing.application.machine import Machine
 
 _REPLICATED = Selection(kind="replicated", skip_removed=True)
@@ -19,7 +20,7 @@ async def check_agreement(machines: Sequence[Machine]) -> None:
         other_keys = await _keys_of(other)
         for key in sorted(keys.keys() | other_keys.keys()):
             here, there = keys.get(key), other_keys.get(key)
-            if not _show_the_same(here, there):
+            if here is None or there is None or outcome_of_values(here, there) != "equal":
                 raise AssertionError(
                     f"key {key!r} is {_shown(here)} on {first.name}, but {_shown(there)} on {other.name}"
                 )
@@ -27,26 +28,14 @@ async def check_agreement(machines: Sequence[Machine]) -> None:
             raise AssertionError(f"{first.name} and {other.name} have different events in {min(unshared)[0]!r}")
 
 
-def _show_the_same(one: Crdt | None, other: Crdt | None) -> bool:
-    """Compare the values. The states may differ in the tombstones that they have garbage-collected."""
-    if one is None or other is None:
-        return one is other
-    if one.type_name != other.type_name:
-        return False
-    value = one.value
-    if value == other.value or repr(value) == repr(other.value):  # NaN equals nothing
-        return True
-    has_no_equality = value != one.copy().value
-    return bool(has_no_equality and one == other)
-
-
 def _shown(crdt: Crdt | None) -> str:
     return "missing" if crdt is None else f"{crdt.value!r:.300}"
 
 
-async def _keys_of(machine: Machine) -> dict[str, Crdt | None]:
+async def _keys_of(machine: Machine) -> dict[str, Crdt]:
     replicator = machine.node.replicator
-    return {key: await replicator.find(key) for key in await replicator.keys().run_collect()}
+    found = {key: await replicator.find(key) for key in await replicator.keys().run_collect()}
+    return {key: crdt for key, crdt in found.items() if crdt is not None}
 
 
 async def _events_of(machine: Machine) -> set[_Event]:

@@ -107,13 +107,20 @@ def test_a_message_above_the_limit_of_its_receiver_is_sent_as_it_is():
     assert Sender()(larger) == wire.encode(larger)
 
 
-@pytest.mark.parametrize(("rate", "counts"), [(0.9, [100]), (100, range(10, 13))], ids=["slow", "fast"])
+@pytest.mark.parametrize(("rate", "counts"), [(0.9, [100]), (100, range(10, 16))], ids=["slow", "fast"])
 def test_only_a_fast_link_gets_a_part_of_its_bytes_uncompressed(rate, counts):
+    piece = Piece(1, 0, bytes(Random(0).choices(b"ab", k=200_000)))  # shrinks to about a fifth
+    budget_seconds = len(Sender()(piece)) / BYTES_PER_SECOND
     send, count = Sender(), 0
     for _ in range(100):
-        count += is_compressed(send(Piece(1, 0, bytes(BYTES_PER_SECOND // 10))))
-        send.now += 0.1 / rate
+        count += is_compressed(send(piece))
+        send.now += budget_seconds / rate
     assert count in counts
+
+
+def test_data_that_shrinks_to_almost_nothing_is_not_compressed_without_limit():
+    send, piece = Sender(), Piece(1, 0, bytes(BYTES_PER_SECOND))
+    assert sum(is_compressed(send(piece)) for _ in range(32)) == 16
 
 
 def test_small_entries_are_compressed_at_any_rate():

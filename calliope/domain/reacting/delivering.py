@@ -119,6 +119,7 @@ class Delivery:
         decrypted: Callable[[], object] | None = None,
         permit: Permit | None = None,
         on_wait: Callable[[Exception], None] = lambda error: None,
+        waits_for_file: bool = True,
     ) -> Outcome:
         """Deliver a command until it is answered or given up, or until a stop is requested between two attempts.
 
@@ -126,7 +127,8 @@ class Delivery:
         while the command waited. The aggregate would store the old values with a new key.
 
         The caller's `permit` is released while the command waits for a file. `on_wait` gets each error of the
-        destination for which the command waits without using up an attempt.
+        destination for which the command waits without using up an attempt. Without `waits_for_file`, a missing file
+        uses up attempts like any other failure.
 
         After cancellation it may or may not have been delivered; delivering it again with the same id is safe.
         """
@@ -142,7 +144,8 @@ class Delivery:
             except self._rejections as rejection:
                 return Outcome(reasons=reasons_of(rejection), rejected_in=failed[-1] if failed else None)
             except Exception as error:
-                if is_missing_file(error) and self._outages.is_outage(error):
+                lacks_file = is_missing_file(error)
+                if lacks_file and waits_for_file and self._outages.is_outage(error):
                     file_misses += 1
                     on_wait(error)
                     await stop.unless_requested(partial(self._wait_for_file, to, error, file_misses, permit))
@@ -151,7 +154,7 @@ class Delivery:
                     await stop.unless_requested(partial(self._outages.wait, error))
                     continue
                 is_general = carried_out == self._carried_out or is_postgres_away(error)
-                if is_general and self._outages.is_outage(error):
+                if is_general and not lacks_file and self._outages.is_outage(error):
                     on_wait(error)
                     await stop.unless_requested(partial(self._outages.wait, error))
                     continue

@@ -248,7 +248,7 @@ class ReceptorRun(Generic[Event]):
                 await self._log.park(parked_at(record, error))
                 return
             for command in commands:
-                if (await self._commands.deliver(command, self._stop)).is_open:
+                if (await self._commands.deliver(command, self._stop, is_retry=True)).is_open:
                     return
             await self._log.recover(parked.position)
 

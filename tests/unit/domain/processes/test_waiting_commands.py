@@ -7,7 +7,7 @@ from typing import Any
 import anyio
 import pytest
 
-from calliope import Journal, StorageError
+from calliope import Journal, RecordedEvent, StorageError
 from calliope.domain import ParkedEvents, Process, ProcessManager, Receptor, Send
 from calliope.domain.receptors.run import OPEN_EVENTS_MAX
 from calliope.testing import ManualClock
@@ -131,6 +131,51 @@ async def test_is_outage_can_park_a_missing_file_but_never_ends_a_run_for_an_una
     [parked] = await ParkedEvents(customers.journal).all()
     assert "photo" in parked.error
     assert customers.served == ["grace"]
+
+
+@KINDS
+async def test_a_retry_whose_file_is_missing_holds_up_no_later_retry(customers, kind):
+    customers.errors = {"ada": KeyError("bug"), "grace": KeyError("bug")}
+    parked = ParkedEvents(customers.journal)
+    async with customers.running_as(kind, attempts=1):
+        await customers.order("ada")
+        await customers.order("grace")
+        customers.errors = {"ada": FileUnavailableError("photo")}
+        for each in await parked.all():
+            await parked.retry(each)
+        await customers.clock.advance(1)
+        assert customers.served == ["grace"]
+        customers.errors.clear()
+        if kind == "receptor":  # a process waits for the file instead
+            [again] = await parked.all()
+            assert "photo" in again.error
+            await parked.retry(again)
+        await customers.clock.advance(10)
+    assert customers.served == ["grace", "ada"]
+    assert await parked.all() == []
+
+
+async def test_a_retried_event_whose_file_is_missing_leaves_a_parked_command(customers):
+    addresses: dict[str, str] = {}
+    customers.errors = {"ada": FileUnavailableError("photo")}
+    parked = ParkedEvents(customers.journal)
+
+    def bill(record: RecordedEvent[Ordered]) -> Send:
+        return Send(Bill(1), to=addresses[record.data.customer])
+
+    options = {"events": Ordered, "commands": Bill, "deliver": customers, "clock": customers.clock, "attempts": 1}
+    async with Receptor(customers.journal, "billing", bill, unique_ids=True, **options).running():
+        await customers.order("ada", "grace")
+        addresses |= {"ada": "ada", "grace": "grace"}
+        for each in await parked.all():
+            await parked.retry(each)
+        await customers.clock.advance(1)
+        assert customers.served == ["grace"]
+        customers.errors.clear()
+        [command] = await parked.all()
+        await parked.retry(command)
+        await customers.clock.advance(1)
+    assert customers.served == ["grace", "ada"]
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,8 @@ from crdts.documents.view import View
 from crdts.json_document import rebased
 from crdts.registers import Timestamp
 
-_REMOVAL_TIME = DEFAULT_TIME - 1
+REMOVAL_TIME = DEFAULT_TIME - 1
+"""The timestamp with which a cell is dropped."""
 
 _OPERATION_BYTES = 256 * 1024
 """A large change is divided into operations of about this size, well below what a node accepts."""
@@ -66,7 +67,7 @@ def write_document(record: ORMap[str], name: str, new: Any, stored: Any = None, 
     Raises:
         ValueError: the value cannot be stored; nothing has changed.
     """
-    cells = _cells(stored)
+    cells = cells_of(stored)
     view = View().updated(cells.store.held, cells.contents)
     plan = Plan(view, record)
     try:
@@ -77,12 +78,13 @@ def write_document(record: ORMap[str], name: str, new: Any, stored: Any = None, 
         return
     timestamp = plan.timestamp(cells)
     if newest is not stored:
-        timestamp = _after_unseen(timestamp, plan.changes, cells, _cells(newest))
+        timestamp = _after_unseen(timestamp, plan.changes, cells, cells_of(newest))
     for actions in _divided(timestamp, plan.changes):
         record._prepare("update", (name, LWWMap.type_name, actions))
 
 
-def _cells(part: Any) -> Cells:
+def cells_of(part: Any) -> Cells:
+    """Return the cells in the map of a field; none if the part is no map."""
     entries: LWWMap[str, Any] = part if isinstance(part, LWWMap) else LWWMap("-")
     return Cells(entries._writes, entries._clock.table)
 
@@ -101,7 +103,7 @@ def _divided(timestamp: Timestamp, changes: Changes) -> Iterator[tuple[Any, ...]
     """Yield the actions of the map, in a tuple for each operation."""
     actions, byte_count = list[tuple[str, Any]](), 0
     for path, content in changes.items():
-        action = ("remove", (path, _REMOVAL_TIME)) if content is MISSING else ("assign", (path, timestamp, content))
+        action = ("remove", (path, REMOVAL_TIME)) if content is MISSING else ("assign", (path, timestamp, content))
         size = len(encode(action))
         if actions and byte_count + size > _OPERATION_BYTES:
             yield tuple(actions)

@@ -6,10 +6,11 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from crdts import Json
-from crdts.documents.cells import DEFAULT_TIME, MISSING, POSITION, ROOT, Changes, is_container, key_of, parent_of
+from crdts.documents.cells import DEFAULT_TIME, MISSING, POSITION, ROOT, Cells, Changes, is_container, key_of, parent_of
 from crdts.documents.codec import unpacked
 from crdts.documents.matching import id_of
 from crdts.documents.values import is_same, plain_of
+from crdts.documents.view import View
 from crdts.registers import Timestamp
 
 Actions = list[tuple[str, Any]]
@@ -31,6 +32,13 @@ def touched_by(actions: Actions | None) -> Touched | None:
     return Touched(paths, [each for _, _, on_texts in sets for each in on_texts])
 
 
+def touched_in_map(actions: Actions | None) -> Touched | None:
+    """Do `touched_by` for the `LWWMap` that holds a `Json` field of a record."""
+    if actions is None or any(action == "clear" for action, _ in actions):
+        return None
+    return Touched({argument[0] for action, argument in actions if action in ("assign", "remove")}, [])
+
+
 class CarriedCells:
     """Decides by the document's own rules which changes of the losing side the kept side gets.
 
@@ -39,12 +47,12 @@ class CarriedCells:
         left_out: the reasons by path. Nothing below such a path is carried.
     """
 
-    def __init__(self, target: Json, source: Json, ours: Touched | None, theirs: Touched | None) -> None:
+    def __init__(self, target: Cells, source: Cells, ours: Touched | None, theirs: Touched | None) -> None:
         self.changes = defaultdict[Timestamp, Changes](dict)
         self.left_out: dict[str, str] = {}
-        self._target, self._source, self._theirs = target._cells, source._cells, theirs
+        self._target, self._source, self._theirs = target, source, theirs
         self._contents, self._skipped = Changes(), set[str]()
-        for path in sorted({*target._store, *source._store} if ours is None else ours.paths):  # parents come first
+        for path in sorted({*target.store, *source.store} if ours is None else ours.paths):  # parents come first
             if parent_of(path) in self._skipped:
                 self._skipped.add(path)
             else:
@@ -99,14 +107,14 @@ def _is_shown(cells: Any, path: str) -> bool:
     )
 
 
-def steps_to(path: str, documents: Sequence[Json]) -> list[str | int]:
+def steps_to(path: str, documents: Sequence[View]) -> list[str | int]:
     """Return the keys and indexes that lead to a cell. An index is that in the first document that shows the item."""
     if path == ROOT:
         return []
     parent, key = parent_of(path), key_of(path)
     if path.endswith(POSITION):
         return steps_to(parent, documents)
-    lists = (document._view().node_at(parent).ranks for document in documents)
+    lists = (document.node_at(parent).ranks for document in documents)
     indexes = (index for ranks in lists for index, (_, item) in enumerate(ranks) if item == path)
     return [*steps_to(parent, documents), next(indexes, "…") if key is None else key]
 

@@ -8,7 +8,9 @@ import pytest
 
 import crdts
 from crdts import Crdt, LWWMap, ORList, ORMap, ORSet, PNCounter, RichText, Text, Tree
+from crdts.maps import shown_at
 from replication.commands.repair.carrying import Actions, Carrier, Part
+from replication.records.documents import read_document, write_document
 from tests.property.choices import Choices
 from tests.property.json_model import saves
 
@@ -272,3 +274,23 @@ def test_a_repeated_change_still_beats_that_of_a_third_replica(name: str, again,
 
     kept.merge(third)
     assert kept.value == lost.value
+
+
+def test_the_json_field_of_a_record_is_carried_by_the_rules_of_a_document():
+    def saved(base: Any, name: str, document: Any) -> tuple[Any, Actions]:
+        record, actions = base.copy(name), Actions()
+        record.listen(lambda operation: actions.append((operation.action, operation.argument)))
+        write_document(record, "doc", document, *[shown_at(record, "doc") if record else None] * 2)
+        return record, actions
+
+    base, _ = saved(ORMap("-"), "common", {"db": {"port": 1}, "steps": [{"id": 1, "n": 0}], "old": [1]})
+    source, ours = saved(base, "lost", {"db": {"port": 2}, "steps": [{"id": 1, "n": 1}], "new": ["a", {}]})
+    target, theirs = saved(base, "kept", {"steps": [{"id": 1, "n": 2}], "old": [1]})
+    value, reasons = carried(Part(target, source, ours, theirs))
+    assert read_document(value["doc"]) == {"steps": [{"id": 1, "n": 2}], "new": ["a", {}]}
+    assert reasons == [
+        '["doc"]["db"]["port"]: not changed: the kept side has removed or replaced what contains it',
+        '["doc"]["steps"][0]["n"]: the kept side has a later write',
+    ]
+    value, reasons = carried(Part(base, source, None, []))
+    assert (value, reasons) == (source.value, [])

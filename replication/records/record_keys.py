@@ -7,7 +7,8 @@ from typing import Generic, NamedTuple, TypeVar
 
 from calliope.errors import shortened
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
-from crdts import Crdt, ORMap
+from crdts import Crdt, Json, ORMap
+from crdts.documents.cells import MISSING
 from replication.errors import MalformedStateError, UnreadableKeyError
 from replication.records import form
 from replication.records.backend import Backend, Change, Insertion, Session
@@ -87,7 +88,10 @@ class RecordKeys(Generic[T]):
 
         def edit(changed: T) -> Change:
             new = self.shape.identified(id, self.shape.checked(changed, origin))
-            return Change("edit", self.shape.fields, new, stored)
+            # The first edit of a document that was added to the class begins from its default; see `form.write`.
+            documents = [field.key for field in self.shape.fields if field.crdt is Json and field.key in new]
+            defaults = {key: default for key in documents if (default := origin.default(key)) is not MISSING}
+            return Change("edit", self.shape.fields, new, stored | defaults)
 
         return Draft(self.shown, id, record, edit)
 

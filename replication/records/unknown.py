@@ -12,6 +12,9 @@ win against a concurrent edit of that field.
 
 from typing import Any
 
+import msgspec
+
+from crdts.documents.cells import MISSING
 from replication.records.classes import children
 from replication.records.form import to_json
 
@@ -53,6 +56,10 @@ class Origin:
         self._has_unknown: bool = bool(self._unknown) or any(part._has_unknown for part in self._parts.values())
         if self._has_unknown:
             self._by_identity[id(value)] = self
+
+    def default(self, key: str) -> Any:
+        """Return the JSON form of the default that was read for a field which is not stored; `MISSING` if none was."""
+        return msgspec.json.decode(self._defaults[key]) if key in self._defaults else MISSING
 
     def kept(self, value: Any, plain: Any) -> Any:
         """Return the JSON form of the edited value, with the unknown fields. Unchanged parts stay as they are stored.

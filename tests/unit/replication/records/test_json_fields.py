@@ -1,7 +1,7 @@
 """Fields that are annotated with `Json` merge at any depth."""
 
 from dataclasses import dataclass, field, make_dataclass, replace
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import pytest
 
@@ -63,6 +63,33 @@ async def test_empty_values_are_stored_and_a_stale_form_undoes_nothing(tmp_path)
         assert (await things.get("p")).lead is None
 
 
+@dataclass
+class Earlier:
+    name: str = ""
+
+
+@dataclass
+class Later(Earlier):
+    lead: Annotated[Step, Json] = field(default_factory=lambda: Step("lead"))
+    steps: Annotated[list[Step], Json] = field(default_factory=lambda: [Step("1")])
+
+
+async def test_the_first_edits_of_an_added_field_both_stay(tmp_path):
+    async with pair(tmp_path, Later) as both:
+        await both.anna.node.replicator.update(
+            key_of("p"), ORMap, lambda record: form.insert(fields_of(Earlier), record, {"name": ""})
+        )
+        await both.meet()
+        both.cut()
+        async with both.anna.things.edit("p") as record:
+            record.lead.done = record.steps[0].done = True
+        async with both.ben.things.edit("p") as record:
+            record.lead.title = record.steps[0].title = "Plan"
+        await both.meet()
+        wanted = Later("", Step("lead", "Plan", done=True), [Step("1", "Plan", done=True)])
+        assert await both.anna.things.get("p") == wanted == await both.ben.things.get("p")
+
+
 async def test_readers_without_the_class_see_the_plain_values(tmp_path):
     async with alone(tmp_path, Project) as (node, _, things):
         await things.insert(replace(START, steps=[], lead=None), id="p")
@@ -95,6 +122,24 @@ NESTED = Annotated[dict[str, Any], Json]
 def test_a_field_that_changes_its_rule_needs_a_new_name(written, read):
     with pytest.raises(ValueError, match="another rule of merging"):
         form.read(fields(read), inserted(written, {"a": 1}))
+
+
+class Point(NamedTuple):
+    x: int
+    y: int
+
+
+@pytest.mark.parametrize(
+    "hint", [tuple[str, str], list[Point], dict[str, make_dataclass("Box", [("span", tuple[int, int] | None)])]]
+)
+def test_a_tuple_of_fixed_length_is_refused_because_a_merge_can_change_its_length(hint):
+    with pytest.raises(TypeError, match=r"Thing\.part merges as Json, so it cannot contain"):
+        fields(Annotated[hint, Json])
+
+
+@pytest.mark.parametrize("hint", [tuple, tuple[int, ...]])
+def test_a_tuple_of_any_length_is_accepted(hint):
+    assert fields(Annotated[hint, Json])[0].crdt is Json
 
 
 def write(record, new, newest=None):

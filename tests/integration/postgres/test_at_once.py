@@ -10,7 +10,7 @@ import anyio
 import anyio.to_thread
 import pytest
 
-from calliope.errors import ExpectedVersionError, JournalError
+from calliope.errors import ExpectedVersionError, JournalError, StreamKindError
 from calliope.stores.lanes.commit_lane import Pending
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.advance import Advance
@@ -21,6 +21,7 @@ from calliope.stores.postgres.replica.log import PostgresLog, StoredLog
 from calliope.stores.postgres.writing.at_once import FENCE, are_known_appends, stage_appends, write_at_once
 from calliope.stores.postgres.writing.staged import Staged
 from calliope.stores.postgres.writing.streams import PostgresStreams
+from calliope.stores.postgres.writing.transactions import Transactions
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import StoredRecord
 from calliope.stores.replica.authorship import Authorship
@@ -161,8 +162,9 @@ def cut(connection: AnsweringConnection) -> None:
         ours.shutdown(socket.SHUT_RDWR)
 
 
+@pytest.mark.parametrize("second", [append_of("a", b"\x02"), append_of("new", b"\x02", expected_version=0)])
 async def test_a_statement_whose_connection_is_lost_on_the_way_is_not_repeated(
-    url: str, connections: list[AnsweringConnection]
+    url: str, connections: list[AnsweringConnection], second: AppendRequest
 ) -> None:
     store = await PostgresStore.open(url)
     writing = connections[0]
@@ -171,7 +173,7 @@ async def test_a_statement_whose_connection_is_lost_on_the_way_is_not_repeated(
         async with anyio.create_task_group() as tasks:
             with other.transaction():
                 other.execute("SELECT FROM journal FOR UPDATE")
-                tasks.start_soon(store.append, append_of("a", b"\x02"))
+                tasks.start_soon(store.append, second)
                 await waiting_for_a_lock(watching, 1)
                 cut(writing)
                 await waiting_for_a_lock(watching, 2)
@@ -314,3 +316,46 @@ async def test_many_callers_in_turn_lose_and_double_nothing_though_connections_a
     assert {record.position: record.payload for record in log} == replies
     assert [record.position for record in log] == list(range(1, 601))
     await store.aclose()
+
+
+async def test_the_first_events_of_a_stream_take_one_statement(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    store = await PostgresStore.open(url)
+    await store.append(append_of("a", b"\x01"))
+    with monkeypatch.context() as patch:
+        patch.delattr(Transactions, "prepared")  # the usual way
+        await store.append(append_of("b", b"\x02", expected_version=0))
+        await store.append(append_of("c", b"\x03", expected_version=0, event_id="three", tags=("red",)))
+        await store.append(append_of("b", b"\x04", expected_version=1))
+    await store.aclose()
+    store = await PostgresStore.open(url)
+    await store.append(append_of("d", b"\x05"))
+    await store.append(append_of("c", b"\x06"))
+    log = await everything(store)
+    assert [f"{record.stream_id}{record.sequence_number}" for record in log] == ["a1", "b1", "c1", "b2", "d1", "c2"]
+    await store.aclose()
+
+
+@pytest.mark.parametrize(("kind", "error"), [("plain", ExpectedVersionError), ("replicated", StreamKindError)])
+async def test_a_stream_that_the_writer_does_not_remember_is_not_created_again(
+    url: str, kind: str, error: type[Exception]
+) -> None:
+    await journal_of_one_event(url)
+    with connected(url) as connection:
+        connection.execute("UPDATE stream SET kind = %s", (kind,))
+    store = await PostgresStore.open(url)
+    await store.append(append_of("b", b"\x02"))
+    with pytest.raises(error):
+        await store.append(append_of("a", b"\x03", expected_version=0))
+    assert (await store.append(append_of("c", b"\x04", expected_version=0)))[0].position == 3
+    await store.aclose()
+
+
+async def test_the_repeated_first_request_of_a_stream_is_recognised_after_a_restart(url: str) -> None:
+    replies = []
+    for _ in range(2):
+        store = await PostgresStore.open(url)
+        await store.append(append_of("a", b"\x01"))
+        replies.append(await store.append(append_of("b", b"\x02", expected_version=0, event_id="two")))
+        await store.aclose()
+    assert replies[0] == replies[1]
+    assert await payloads(url) == [b"\x01", b"\x02", b"\x01"]

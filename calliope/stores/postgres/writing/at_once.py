@@ -9,12 +9,17 @@ that waits for that row reads it again when it has the lock (READ COMMITTED;
 https://www.postgresql.org/docs/current/transaction-iso.html#XACT-READ-COMMITTED), and the inserted rows depend on the
 updated row. So nothing from memory is used before the lock has confirmed it.
 
+A stream that is not remembered is staged as new if its request expects version 0. The statement then also checks that
+no stream has this id. That check sees the table as it was before the wait for the lock, which is enough: a writer that
+creates a stream meanwhile moves the end of the journal.
+
 A statement may still be on its way when its connection is lost. It does not hold the lock yet, so it can reach the
 server after the writer has asked whether it was committed. So if the answer is "no", the writer skips a stream number
 (`FENCE`). The journal then no longer ends where the late statement expects it.
 """
 
 from collections.abc import Sequence
+from functools import cache
 from typing import Any
 
 from psycopg.errors import UniqueViolation
@@ -22,7 +27,7 @@ from psycopg.errors import UniqueViolation
 from calliope.errors import CalliopeError
 from calliope.stores.lanes.commit_lane import Pending
 from calliope.stores.postgres.client.rows import Connection, insert_statement
-from calliope.stores.postgres.writing.staged import EVENTS, KEYS, TAGS, Staged
+from calliope.stores.postgres.writing.staged import EVENTS, KEYS, NEW_STREAMS, TAGS, Staged
 from calliope.stores.postgres.writing.streams import PostgresStreams
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.rows.staging import stage_plain
@@ -32,7 +37,9 @@ Batch = Sequence[Pending[Any, object]]
 FENCE = "UPDATE journal SET streams = streams + 1"
 """Invalidates a statement of `write_at_once` that has not arrived yet. Execute it while holding the journal's lock."""
 
-_MOVED = "moved AS (UPDATE journal SET head = %s WHERE head = %s AND streams = %s AND tableoid = %s RETURNING head)"
+_MOVE = "UPDATE journal SET head = %s, streams = %s WHERE head = %s AND streams = %s AND tableoid = %s"
+# The unique index would not do: it allows a plain stream beside a replicated one with the same id.
+_IF_NEW = " AND NOT EXISTS (SELECT FROM stream WHERE stream_id = ANY (%s::text[]))"
 _NOTED = (
     "noted AS (INSERT INTO writer SELECT %s, %s, now() FROM moved"
     " ON CONFLICT (writer_id) DO UPDATE SET batch = excluded.batch, committed = excluded.committed"
@@ -41,32 +48,31 @@ _NOTED = (
 _NOTIFIED = "SELECT pg_notify(%s, %s) FROM moved"
 
 
+@cache
 def _statement(*tables: tuple[str, ...]) -> bytes:
     """Return the statement that writes rows to these tables."""
+    moved = f"moved AS ({_MOVE}{_IF_NEW if NEW_STREAMS in tables else ''} RETURNING head)"
     inserts = [f"rows_of_{table[0].split()[0]} AS ({_insert(*table)})" for table in tables]
-    return f"WITH {', '.join([_MOVED, _NOTED, *inserts])} {_NOTIFIED}".encode()
+    return f"WITH {', '.join([moved, _NOTED, *inserts])} {_NOTIFIED}".encode()
 
 
 def _insert(table: str, *types: str) -> str:
     return insert_statement(table, *types, given="moved").decode()
 
 
-_STATEMENTS = {
-    (False, False): _statement(EVENTS),
-    (True, False): _statement(EVENTS, KEYS),
-    (False, True): _statement(EVENTS, TAGS),
-    (True, True): _statement(EVENTS, KEYS, TAGS),
-}
-"""The statements without and with event ids, and without and with tags."""
-
-
 def are_known_appends(batch: Batch, streams: PostgresStreams) -> bool:
-    """Return whether a batch contains only events for plain streams that are in memory."""
-    requests = [pending.request for pending in batch]
-    stream_ids = [
-        request.stream_id for request in requests if type(request) is AppendRequest and request.kind == "plain"
-    ]
-    return len(stream_ids) == len(requests) and streams.remember(stream_ids)
+    """Return whether a batch contains only events for plain streams that are in memory, or are expected to be new."""
+    remembered = streams.remembered
+    if not remembered:  # after a start or a failure, the usual way must first read the state of the journal
+        return False
+    for pending in batch:
+        request = pending.request
+        if type(request) is not AppendRequest or request.kind != "plain":
+            return False
+        # With `starts_after`, staging a new stream already writes a row, which needs the lock.
+        if request.stream_id not in remembered and (request.expected_version != 0 or request.starts_after):
+            return False
+    return True
 
 
 def stage_appends(batch: Batch, streams: PostgresStreams, staged: Staged) -> bool:
@@ -76,7 +82,7 @@ def stage_appends(batch: Batch, streams: PostgresStreams, staged: Staged) -> boo
     new; or a request with an event id was rejected, although it may have been written before. In the last case the
     memory is outdated.
     """
-    numbers, may = (staged.stream_count, staged.type_count), True
+    type_count, may = staged.type_count, True
     for pending in batch:
         pending.error = None
         try:
@@ -85,7 +91,7 @@ def stage_appends(batch: Batch, streams: PostgresStreams, staged: Staged) -> boo
             pending.error = error
             may = may and pending.request.event_id is None
     staged.head = streams.head
-    return may and bool(staged.records) and (staged.stream_count, staged.type_count) == numbers
+    return may and bool(staged.records) and staged.type_count == type_count
 
 
 def write_at_once(
@@ -95,18 +101,26 @@ def write_at_once(
 
     Args:
         connection: has no open transaction.
-        staged: new events of existing streams and types.
+        staged: new events of existing types.
         known_head: the expected end of the journal.
         noted: the writer and the number of the batch.
         channel: the channel on which listeners are notified.
     """
-    keys, tags = staged.new_keys, staged.tags
-    columns = [list(column) for rows in (keys, tags) for column in zip(*rows, strict=True)]
+    tables: list[tuple[str, ...]] = [EVENTS]
+    columns: list[object] = [*staged.event_columns()]
+    for table, rows in ((NEW_STREAMS, staged.new_streams), (KEYS, staged.new_keys), (TAGS, staged.tags)):
+        if rows:
+            tables.append(table)
+            columns += map(list, zip(*rows, strict=True))
+
+    new_ids = [stream_id for _, stream_id, _ in staged.new_streams]
+    conditions: list[object] = [known_head, staged.stream_count - len(new_ids), connection.table]
+    if new_ids:
+        conditions.append(new_ids)
     news = channel, f"{noted[0]} {staged.head}"
-    end = known_head, staged.stream_count, connection.table
-    parameters = (staged.head, *end, *noted, *staged.event_columns(), *columns, *news)
+    parameters = (staged.head, staged.stream_count, *conditions, *noted, *columns, *news)
     try:
-        cursor = connection.execute(_STATEMENTS[bool(keys), bool(tags)], parameters, prepare=True)
+        cursor = connection.execute(_statement(*tables), parameters, prepare=True)
     except UniqueViolation:  # the journal already contains an event id of this batch
         return False
     return cursor.fetchone() is not None

@@ -17,11 +17,12 @@ EVENTS = (
     "event (stream, position, sequence_number, event_count, type, types, timestamp, attributes, payload, checksum)",
     *("bigint", "bigint", "bigint", "integer", "integer", "bytea", "bigint", "bytea", "bytea", "bigint"),
 )
+NEW_STREAMS = ("stream", "bigint", "text", "text")
 KEYS = ("event_key", "bigint", "text", "bigint", "integer")
 TAGS = ("event_tag", "text", "bigint")
 """Tables with the types of their columns."""
 
-_INSERT_STREAMS = insert_statement("stream", "bigint", "text", "text")
+_INSERT_STREAMS = insert_statement(*NEW_STREAMS)
 _INSERT_TYPES = insert_statement("event_type", "integer", "text", "bigint")
 _INSERT_EVENTS = insert_statement(*EVENTS)
 _INSERT_KEYS = insert_statement(*KEYS)
@@ -50,6 +51,7 @@ class Staged:
         keys: the event ids of the batch that are already in the journal: the position and number of their events, by
             stream number and event id.
         records: the new records.
+        new_streams: the number, id and kind of each new stream.
         replicated: the new records of each replicated stream, by its number.
         tags: the tags of new rows, with the rows' positions.
         versions: the new versions of writers of replicated streams.
@@ -77,7 +79,7 @@ class Staged:
         self._stored = stored
         self._rows: list[NewRow] = []
         self.tags: list[tuple[str, int]] = []
-        self._new_streams: list[tuple[int, str, str]] = []
+        self.new_streams: list[tuple[int, str, str]] = []
         self._new_types: list[tuple[int, str, int]] = []
 
     def add(self, row: NewRow, tags: Sequence[str]) -> None:
@@ -89,7 +91,7 @@ class Staged:
     def new_stream(self, stream_id: str, kind: StreamKind) -> int:
         """Add a new stream and return its number."""
         self.stream_count += 1
-        self._new_streams.append((self.stream_count, stream_id, kind))
+        self.new_streams.append((self.stream_count, stream_id, kind))
         return self.stream_count
 
     def new_type(self, stored_type: StoredType) -> int:
@@ -124,7 +126,7 @@ class Staged:
 
     def insert(self, connection: Connection) -> None:
         """Write all rows except those of the log."""
-        inserted(connection, _INSERT_STREAMS, self._new_streams)
+        inserted(connection, _INSERT_STREAMS, self.new_streams)
         inserted(connection, _INSERT_TYPES, self._new_types)
         if self._rows:
             connection.execute(_INSERT_EVENTS, self.event_columns())

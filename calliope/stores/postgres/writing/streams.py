@@ -3,7 +3,7 @@
 This memory is valid only while no other process writes. When another process has written, the writer forgets it.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, KeysView, Sequence
 from itertools import islice
 from typing import cast
 
@@ -68,9 +68,10 @@ class PostgresStreams:
         """Return the ids of streams that are not remembered."""
         return [stream_id for stream_id in set(stream_ids) if stream_id not in self._streams]
 
-    def remember(self, stream_ids: Iterable[str]) -> bool:
-        """Return whether all these streams are remembered."""
-        return self._streams.keys() >= set(stream_ids)
+    @property
+    def remembered(self) -> KeysView[str]:
+        """The ids of the remembered streams."""
+        return self._streams.keys()
 
     def without_versions(self, stream_ids: Iterable[str]) -> list[str]:
         """Return the ids of replicated or unknown streams whose writers are not remembered."""

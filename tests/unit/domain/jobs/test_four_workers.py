@@ -1,6 +1,7 @@
-"""Four workers meet slow runs, hanging runs, errors, kills and a renamed task. A seed decides what happens when.
+"""Four workers meet slow and hanging runs, slow commands of a saga, errors, kills and a renamed task.
 
-The checks follow the table "What is guaranteed" of `docs/domain/jobs-and-timers.md`.
+A seed decides what happens when. The checks follow the tables "What is guaranteed" of `docs/domain/jobs-and-timers.md`
+and `docs/domain/process-managers.md`.
 """
 
 from collections import Counter, defaultdict
@@ -18,6 +19,8 @@ from calliope.domain.jobs.work import RESUMPTIONS_MAX
 from calliope.inspection.jobs import failures_of, retry_run
 from calliope.runtime.instants import datetime_of
 from tests.scale import scaled
+from tests.unit.domain.processes.payments import Paid, World
+from tests.unit.domain.processes.workers import Workers
 from tests.unit.domain.scheduling import MINUTE, START, UnreliableWorld, rest
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
@@ -33,11 +36,17 @@ class Charged:
 
 
 class Service(UnreliableWorld):
-    """Subscriptions that renew themselves, a job at an interval, and an export that kills its worker."""
+    """Subscriptions that renew themselves, a job at an interval, and an export that kills its worker.
 
-    def __init__(self, seed: int) -> None:
+    Each renewal is an event for a saga, which every worker runs beside its scheduler.
+    """
+
+    def __init__(self, seed: int, tasks: TaskGroup) -> None:
         super().__init__()
         self.chance = Random(seed)
+        self.tasks = tasks
+        self.sagas = Workers(World(self.journal, self.clock, set_back=[-self.wall_clock()]), tasks)
+        self.sagas.seconds = lambda: self.chance.choice([0, 3, 12, 35])
         self.is_healthy = False
         self.task = "renew"
         self.workers: dict[int, tuple[anyio.CancelScope, anyio.Event]] = {}
@@ -47,7 +56,7 @@ class Service(UnreliableWorld):
         self.violations: list[str] = []  # a failed assertion in a job would only fail its run
         self.happened: Counter[str] = Counter()
 
-    async def start(self, number: int, tasks: TaskGroup) -> None:
+    async def start(self, number: int) -> None:
         functions = {self.task: self.renew, "sync": self.call, "export": partial(self.export, number)}
         scheduler = self.scheduler(
             tasks=functions, timeout_seconds=TIMEOUT_SECONDS, lease_seconds=LEASE_SECONDS, attempts=2, parallelism=3
@@ -60,18 +69,20 @@ class Service(UnreliableWorld):
                     await scheduler.run()
             ended.set()
 
-        tasks.start_soon(run)
+        self.tasks.start_soon(run)
+        await self.sagas.start(str(number))
         await rest()
 
-    async def replace(self, number: int, tasks: TaskGroup) -> None:
+    async def replace(self, number: int) -> None:
         """Kill a worker, and start one of the present release."""
+        await self.sagas.kill(str(number))
         scope, ended = self.workers[number]
         self.store.away = True  # so it writes nothing more
         scope.cancel()
         await ended.wait()
         self.store.away = False
         self.doomed.discard(number)
-        await self.start(number, tasks)
+        await self.start(number)
 
     def timers(self) -> Timers:
         return Timers(self.journal, "trials", wall_clock=self.wall_clock, clock=self.clock)
@@ -100,6 +111,7 @@ class Service(UnreliableWorld):
         if job.data == run.data < MONTHS:
             await self.scheduler().schedule(run.job_id, self.task, Once(run.planned + MONTH), data=run.data + 1)
         await self.journal.event_stream(run.job_id, Charged).persist(Charged(run.data), event_id=f"{run.id}:charge")
+        await self.journal.event_stream("payments", Paid).persist(Paid(run.job_id), event_id=f"{run.id}:paid")
         await self.call(run)
 
     async def export(self, worker: int, run: JobRun) -> None:
@@ -116,16 +128,17 @@ class Service(UnreliableWorld):
 
 @pytest.mark.parametrize("seed", range(scaled(20)))
 async def test_four_workers_keep_the_guarantees(seed: int) -> None:
-    service = Service(seed)
+    tasks = anyio.create_task_group()
+    service = Service(seed, tasks)
     chance, clock, scheduler = service.chance, service.clock, service.scheduler()
-    async with service.journal as journal, anyio.create_task_group() as tasks:
+    async with service.journal as journal, tasks:
         for number in range(PLANS):
             await scheduler.schedule(f"plan-{number}", "renew", Once(START + number * MINUTE), data=1)
             await service.timers().set(str(number), after=chance.randrange(20) * MINUTE)
         await scheduler.schedule("sync", "sync", Every(2 * MINUTE), missed="all")
         await scheduler.schedule("export", "export", Once(START + MINUTE))
         for number in range(4):
-            await service.start(number, tasks)
+            await service.start(number)
 
         renamed_at = chance.randrange(20, 50)
         for step in range(150):
@@ -135,8 +148,11 @@ async def test_four_workers_keep_the_guarantees(seed: int) -> None:
             victims = {chance.randrange(4)} if step < 100 and chance.random() < 0.1 else set()
             if (deployed := step - renamed_at) in (0, 4, 8, 12):  # one worker after the other
                 victims.add(deployed // 4)
+            if service.sagas.busy and not service.happened["interrupted command"]:  # so that every seed has one
+                service.happened["interrupted command"] += 1
+                victims.add(int(service.sagas.busy[0]))
             for number in sorted(victims | service.doomed):
-                await service.replace(number, tasks)
+                await service.replace(number)
 
         service.is_healthy = True
         await scheduler.cancel("sync")
@@ -169,4 +185,5 @@ async def test_four_workers_keep_the_guarantees(seed: int) -> None:
         assert len(await service.recorded(JobFailed)) == len(failures) + 1
         fired = await journal.records(types=TimerFired, event_type=TimerFired).run_collect()
         assert sorted(int(record.data.timer_id) for record in fired) == list(range(PLANS))
+        service.sagas.check_guarantees({f"plan-{number}": MONTHS for number in range(PLANS)})
         tasks.cancel_scope.cancel()

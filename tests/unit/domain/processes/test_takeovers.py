@@ -1,91 +1,23 @@
 """Of several workers, one delivers each command of a process. One other worker takes over if it is killed."""
 
-from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable
+from collections import Counter
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
-from functools import partial
-from itertools import pairwise
 from random import Random
 from typing import Any
 
 import anyio
 import pytest
-from anyio.abc import TaskGroup
 
 from calliope import Journal, StorageError
-from calliope.domain import ParkedEvents, Process, Send
+from calliope.domain import ParkedEvents
 from calliope.domain.reacting import workers as worker_notes
 from calliope.testing import ManualClock
 from tests.scale import scaled
-from tests.unit.domain.processes.payments import Notify, OrderEvent, Paid, Refused, World, correlate, evolve, rest
+from tests.unit.domain.processes.payments import Notify, Paid, Refused, World
+from tests.unit.domain.processes.workers import TAKEOVER_SECONDS, Workers
 
 pytestmark = pytest.mark.anyio
-
-TAKEOVER_SECONDS = 8
-"""What the manual promises."""
-
-
-def two_steps(state: tuple[str, ...], event: OrderEvent) -> list[Send]:
-    return [Send(Notify(event.order_id, f"{len(state)}{step}"), to="gateway") for step in "ab"]
-
-
-@dataclass
-class Call:
-    worker: str
-    command: Notify
-    command_id: str
-    began: float
-    ended: float | None = None
-    is_answered: bool = False
-
-
-class Workers:
-    """Workers on one journal, and the calls that they make to a slow gateway."""
-
-    def __init__(self, world: World, tasks: TaskGroup) -> None:
-        self.world, self._tasks = world, tasks
-        self.running: dict[str, tuple[anyio.CancelScope, anyio.Event]] = {}
-        self.calls: list[Call] = []
-        self.seconds: Callable[[], float] = lambda: 100
-
-    async def start(self, *names: str, **options: Any) -> None:
-        for name in names:
-            self.running[name] = anyio.CancelScope(), anyio.Event()
-            self._tasks.start_soon(self._run, name, options)
-        await rest()
-
-    async def stop(self, name: str) -> None:
-        scope, ended = self.running.pop(name)
-        scope.cancel()
-        await ended.wait()
-
-    async def kill(self, name: str) -> None:
-        """End a worker as if its host had lost power: its note stays, and nothing shows that its program has ended."""
-        snapshots, note_id = self.world.journal.snapshots, worker_notes._note_id("process", "payment", name)
-        note = await snapshots.load_snapshot(note_id, worker_notes.Worker)
-        await self.stop(name)
-        await snapshots.save_snapshot(note_id, note.state, sequence_number=1)
-
-    async def _run(self, name: str, options: dict[str, Any]) -> None:
-        scope, ended = self.running[name]
-        process = Process((), options.pop("correlate", correlate), two_steps, evolve)
-        options = {"deliver": partial(self._deliver, name), **options}
-        with scope:
-            await self.world.manager(process, instance=name, unique_ids=True, **options).run()
-        ended.set()
-
-    async def _deliver(self, name: str, to: str, command: Notify, /, *, command_id: str) -> None:
-        self.calls.append(call := Call(name, command, command_id, self.world.clock.now()))
-        try:
-            await self.world.clock.sleep(self.seconds())
-            call.is_answered = True
-        finally:
-            call.ended = self.world.clock.now()
-
-    @property
-    def steps(self) -> list[str]:
-        return [call.command.text for call in self.calls]
 
 
 @asynccontextmanager
@@ -210,24 +142,12 @@ async def test_four_workers_with_slow_commands_and_kills_keep_the_guarantees(see
             await world.happens(Paid(order_id))
             await world.clock.advance(chance.uniform(0, 6))
             if step % 4 == 3:  # the pauses between kills can be shorter than a takeover
-                busy = sorted({call.worker for call in workers.calls if call.ended is None} or workers.running)
+                busy = workers.busy or sorted(workers.running)
                 await chance.choice([workers.kill, workers.kill, workers.stop])(victim := chance.choice(busy))
                 await workers.start(chance.choice([victim, f"new-{step}"]))
         for _ in range(60):
             if sum(call.is_answered for call in workers.calls) < 2 * events.total():
                 await world.clock.advance(10)
 
-    by_process = defaultdict[str, list[Call]](list)
-    for call in workers.calls:
-        by_process[call.command.order_id].append(call)
-    assert not all(call.is_answered for call in workers.calls), "no kill has interrupted a command"
-    for order_id, calls in by_process.items():
-        expected = [f"{number + 1}{step}" for number in range(events[order_id]) for step in "ab"]
-        assert [call.command.text for call in calls if call.is_answered] == expected
-        for call, following in pairwise(calls):
-            assert call.ended <= following.began
-            if not call.is_answered:
-                assert following.command_id == call.command_id
-                assert following.began - call.ended <= TAKEOVER_SECONDS
-    assert by_process.keys() == events.keys()
+    workers.check_guarantees(events)
     assert not caplog.records

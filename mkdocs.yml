@@ -120,28 +120,30 @@ nav:
       - programs/desktop.md
       - programs/testing.md
       - programs/other-systems.md
-  - Share data:
+  - Share data between replicas:
       - replicas/running-replicas.md
       - replicas/records.md
       - replicas/files.md
       - replicas/live-queries.md
       - replicas/keys.md
+      - replicas/repeating-changes.md
       - replicas/replicated-events.md
+      - replicas/archiving.md
       - replicas/sync-state.md
       - replicas/mirrors.md
       - replicas/members.md
       - replicas/without-a-server.md
       - replicas/proxies.md
-      - replicas/repeating-changes.md
-      - replicas/archiving.md
+      - replicas/slow-links.md
+      - replicas/transports.md
+  - Sync through a hub:
       - replicas/spaces.md
       - replicas/dividing-data.md
       - replicas/running-a-hub.md
       - replicas/restoring-a-hub.md
+  - Serve browsers:
       - replicas/http-api.md
       - replicas/browsers-and-tokens.md
-      - replicas/slow-links.md
-      - replicas/transports.md
   - Use CRDTs:
       - replicas/crdts.md
       - replicas/sets-maps-and-lists.md

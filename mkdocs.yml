@@ -47,6 +47,7 @@ plugins:
           options:
             docstring_style: google
             docstring_section_style: list
+            extensions: [docs/.templates/for_users.py]
             # Members that only the library calls. A block that lists its `members` shows exactly those.
             filters:
               - "!^_"
@@ -175,7 +176,11 @@ nav:
       - reference/performance.md
       - reference/stored-formats.md
       - reference/compatibility.md
-      - calliope: reference/calliope.md
+      - calliope:
+          - Journals and events: reference/calliope.md
+          - Synchronous code: reference/calliope/synchronous.md
+          - Web services: reference/calliope/web.md
+          - Personal data, retention and traces: reference/calliope/data.md
       - calliope.flow: reference/flow.md
       - calliope.domain:
           - Overview and errors: reference/domain.md
@@ -185,8 +190,16 @@ nav:
           - Jobs and retention: reference/domain/jobs.md
           - Outbox: reference/domain/outbox.md
       - crdts: reference/crdts.md
-      - replication: reference/replication.md
-      - Test kits and tools: reference/tools.md
+      - replication:
+          - Nodes: reference/replication.md
+          - Keys: reference/replication/keys.md
+          - Records: reference/replication/records.md
+          - Hubs: reference/replication/hubs.md
+          - Shared nodes and HTTP: reference/replication/web.md
+      - Test kits and tools:
+          - Test kits: reference/tools.md
+          - Tests of stores: reference/tools/contracts.md
+          - Copies and event logs: reference/tools/journals.md
   - Rules in detail:
       - Events:
           - reference/details/log-formats.md

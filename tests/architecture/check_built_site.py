@@ -13,15 +13,18 @@ def letters(text: str) -> str:
 
 
 def main() -> None:
-    """Check that the docstring of each module is there once, and so are the rules of `Inlet`."""
+    """Check that each module is introduced once, and that nothing that is meant for maintainers is shown."""
     built = "".join(page.read_text() for page in (ROOT / "site" / "reference").rglob("*.html"))
     shown = letters(html.unescape(re.sub(r"<[^>]*>", "", built)))
     written = "".join(page.read_text() for page in (ROOT / "docs" / "reference").rglob("*.md"))
     modules = MODULES.keys() & re.findall(r"^::: (\S+)", written, re.MULTILINE)
     texts = {name: ast.get_docstring(ast.parse(MODULES[name].read_text())).splitlines()[0] for name in modules}
+    texts = {name: re.sub(r" \(`\w+\.py`\)| Start reading.*", "", text) for name, text in texts.items()}
     texts["the rules of Inlet"] = "Only one pull runs at a time."
     wrong = {name: count for name, text in texts.items() if (count := shown.count(letters(text))) != 1}
     assert not wrong, f"the reference must show each of these once (see docs/.templates/), but the counts are {wrong}"
+    assert not re.search("start reading (at|here)", built, re.IGNORECASE), "see docs/.templates/for_users.py"
+    assert letters("Keep the parts that open has") not in shown, "set merge_init_into_class: false for this class"
 
 
 if __name__ == "__main__":

@@ -33,7 +33,7 @@ LEFT_OUT = {
 def listed() -> dict[str, set[str]]:
     """Return the members that the pages list for each module and class. `test_site.py` checks the page on CRDTs."""
     found = defaultdict[str, set[str]](set)
-    for pages in ("calliope", "domain", "domain/*", "flow", "replication"):
+    for pages in ("calliope", "calliope/*", "domain", "domain/*", "flow", "replication", "replication/*"):
         text = "".join(page.read_text() for page in (ROOT / "docs" / "reference").glob(f"{pages}.md"))
         for path, members in re.findall(r"^::: (\S+)\n(?:    .*\n)*? +members: \[([^]]*)\]", text, re.MULTILINE):
             assert "on" not in re.split(r",\s+", members), "YAML reads it as True: quote it"

@@ -134,6 +134,7 @@ nav:
       - replicas/mirrors.md
       - replicas/members.md
       - replicas/without-a-server.md
+      - replicas/tls.md
       - replicas/proxies.md
       - replicas/slow-links.md
       - replicas/transports.md

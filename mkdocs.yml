@@ -190,7 +190,10 @@ nav:
           - Processes and parked events: reference/domain/processes.md
           - Jobs and retention: reference/domain/jobs.md
           - Outbox: reference/domain/outbox.md
-      - crdts: reference/crdts.md
+      - crdts:
+          - What all types share: reference/crdts.md
+          - Counters, sets and registers: reference/crdts/simple.md
+          - Maps, lists, texts and trees: reference/crdts/nested.md
       - replication:
           - Nodes: reference/replication.md
           - Keys: reference/replication/keys.md

@@ -141,5 +141,5 @@ def test_the_manual_lists_it(crdt_type):
 
     name = crdt_type.__name__
     assert re.search(rf"^\|.*`{name}`.*\|$", page("replicas/crdts.md"), re.MULTILINE), "add it to the table of types"
-    assert f"::: crdts.{name}\n" in page("reference/crdts.md")
+    assert f"::: crdts.{name}\n" in page("reference/crdts/simple.md") + page("reference/crdts/nested.md")
     assert name in STORED_WITHOUT_PREFIX or f"`crdts.{name}`" in page("reference/stored-formats.md")

@@ -43,7 +43,7 @@ def test_the_page_on_the_http_api_lists_its_routes() -> None:
 
 
 def test_the_reference_lists_each_public_name_of_crdts() -> None:
-    page = (DOCS / "reference" / "crdts.md").read_text()
+    page = "".join(each.read_text() for each in (DOCS / "reference/crdts.md", *DOCS.glob("reference/crdts/*.md")))
     listed = defaultdict[str, set[str]](set)
     for name, members in re.findall(r"^::: (\S+)\n(?:    .*\n)*? +members: \[(.*)\]", page, re.MULTILINE):
         listed[name.removeprefix("crdts.")] |= set(members.split(", "))

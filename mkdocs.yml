@@ -29,7 +29,8 @@ markdown_extensions:
   - tables
   - toc:
       permalink: true
-  - pymdownx.highlight
+  - pymdownx.highlight:
+      line_spans: __span  # an element for each line, which wide.css wraps
   - pymdownx.snippets:
       check_paths: true
   - pymdownx.superfences

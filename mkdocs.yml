@@ -179,7 +179,8 @@ nav:
       - reference/stored-formats.md
       - reference/compatibility.md
       - calliope:
-          - Journals and events: reference/calliope.md
+          - Journals and streams: reference/calliope.md
+          - Events, conditions and snapshots: reference/calliope/events.md
           - Synchronous code: reference/calliope/synchronous.md
           - Web services: reference/calliope/web.md
           - Personal data, retention and traces: reference/calliope/data.md
@@ -202,7 +203,8 @@ nav:
           - Hubs: reference/replication/hubs.md
           - Shared nodes and HTTP: reference/replication/web.md
       - Test kits and tools:
-          - Test kits: reference/tools.md
+          - Tests of applications and replicas: reference/tools.md
+          - Tests of domains and CRDTs: reference/tools/scenarios.md
           - Tests of stores: reference/tools/contracts.md
           - Copies and event logs: reference/tools/journals.md
   - Rules in detail:

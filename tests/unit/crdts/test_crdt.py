@@ -52,7 +52,7 @@ every_type = pytest.mark.parametrize("crdt_type", CHANGES, ids=lambda crdt_type:
 
 
 def test_dunder_all_lists_the_public_names():
-    public = {name for name in vars(crdts) if not name.startswith("_")}
+    public = {name for name in dir(crdts) if not name.startswith("_")}  # `vars` lacks a name until its first use
     modules = {name for name in public if type(getattr(crdts, name)) is type(crdts)}
 
     assert public - modules == set(crdts.__all__)

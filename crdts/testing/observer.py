@@ -115,6 +115,8 @@ class Observer:
                 f"{member}.version unchanged: {rendered(now.version)} != {rendered(then.version)}", *broken
             )
         if (shown := rendered(now.value)) != before.shown:
+            if rendered(then.value) == shown:  # a copy from before the step differs too, as with an outdated cache
+                broken = (rules.VALUE, *broken)
             self._story.fail(f"{member}.value unchanged: {shown} != {before.shown}", *broken)
         if now != then:
             self._expect_equal_copy(member)

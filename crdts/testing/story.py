@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from typing import NoReturn
 
-from crdts.errors import MalformedOperationError
+from crdts.errors import CausalityError, MalformedOperationError
 from crdts.testing import rules
 from crdts.testing.command import Command
 
@@ -67,9 +67,15 @@ class Story:
         if isinstance(error, Exception) and not isinstance(error, Discrepancy):
             self.ended = True
             self._lines[-1] += f" raised {type(error).__name__}: {error}"
-            is_rejected = isinstance(error, MalformedOperationError) and rules.EFFECT in self._suspected
-            broken = [rules.ACTIONS] if is_rejected else self._suspected
-            raise Discrepancy("\n".join([str(self), *self._named(broken)])) from error
+            raise Discrepancy("\n".join([str(self), *self._named(self._blamed_for(error))])) from error
+
+    def _blamed_for(self, error: Exception) -> Iterable[str]:
+        """Return the rules to name after an error. `apply` raises two kinds of error before it calls `_effect`."""
+        if isinstance(error, MalformedOperationError) and rules.EFFECT in self._suspected:
+            return [rules.ACTIONS]
+        if isinstance(error, CausalityError):  # a method has made an operation that it did not return
+            return [rules.CALL if rule == rules.EFFECT else rule for rule in self._suspected]
+        return self._suspected
 
     def add(self, line: str) -> None:
         """Add a line whose step cannot fail."""

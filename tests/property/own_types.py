@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from hypothesis import strategies as st
 
-from crdts import Crdt
+from crdts import Crdt, ORMap, PNCounter
 from crdts.dots import DotSets, DotValues
 
 
@@ -276,6 +276,48 @@ class TrustsClocks(Bag):
     @property
     def value(self):
         return max(super().value, default=(0, None))[1]
+
+
+class ComparesUnknownTimes(Siblings):
+    """It cannot compare a write that has a time with one that has none."""
+
+    def put(self, item):
+        return super().put((self._now, item))
+
+    @property
+    def value(self):
+        return max(self._store.values.values(), default=(0, None))[1]
+
+
+class KeepsCacheAfterReset(Palette):
+    _cache = None
+
+    @property
+    def value(self):
+        if self._cache is None:
+            self._cache = super().value
+        return self._cache
+
+    def _effect(self, action, argument, operation):
+        self._cache = None
+        super()._effect(action, argument, operation)
+
+    def _join(self, other, join):
+        self._cache = None
+        super()._join(other, join)
+
+
+class UpdatesTwice(ORMap):
+    commands = call("put", COLOURS)
+
+    def put(self, item):
+        self.update("all", PNCounter, PNCounter.increment)
+        return self.update(item, PNCounter, PNCounter.increment)
+
+
+class ResetsAllTotals(Tally):
+    def _reset(self, operation):
+        self._totals.clear()
 
 
 class OneItemForEachDot(Bag):

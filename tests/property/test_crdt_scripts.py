@@ -2,8 +2,11 @@
 
 import ast
 import re
+import sys
 from collections import OrderedDict
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 from hypothesis import strategies as st
@@ -11,6 +14,7 @@ from hypothesis import strategies as st
 from crdts import Crdt, ORMap, forgetting
 from crdts.testing import Cluster, Command, Discrepancy, check_convergence, rules
 from crdts.testing.scripts import second_process
+from crdts.testing.scripts.same_calls import SameCalls
 from crdts.testing.scripts.script import Call
 from crdts.testing.scripts.stage import Stage
 from crdts.testing.scripts.subject import Subject
@@ -37,6 +41,8 @@ FAULTS = {
     own.ComparesVersions: rules.ADOPTION,
     own.ShortensIds: rules.NEW_LOG,
     own.FourWritersAtMost: rules.EFFECT,
+    own.ComparesUnknownTimes: rules.EFFECT,
+    own.UpdatesTwice: rules.CALL,
 }
 SLOW_FAULTS = {own.SixteenItemsAtMost: rules.EFFECT, own.HighestHashWins: rules.HASH}
 
@@ -100,6 +106,21 @@ def test_a_counterexample_shows_the_merge_and_how_the_states_differ():
     ]
 
 
+def test_an_outdated_cache_is_named_first_when_a_restart_shows_it():
+    cluster = Cluster(own.KeepsCacheAfterReset)
+    a = cluster.members[0]
+    cluster.issue(a, Command("put", ("red",)))
+    cluster.issue(a, Command("clear"))
+    with pytest.raises(Discrepancy, match="\nrule: `value` depends only on the state"):
+        cluster.read_back(a)
+
+
+def test_a_reset_is_named_when_an_older_state_brings_back_what_it_removed():
+    subject = Subject(own.ResetsAllTotals, own.Tally.commands, None, 3, ())
+    with pytest.raises(Discrepancy, match="rule: `_reset` removes everything"):
+        SameCalls(subject, [Command("add", (1,))]).check()
+
+
 def test_the_manual_states_every_rule_in_the_same_words():
     page = " ".join((ROOT / "docs/replicas/writing-a-crdt.md").read_text().split())
     assert [
@@ -129,6 +150,20 @@ def test_a_second_process_finds_a_value_that_depends_on_hashes():
 @pytest.mark.slow
 def test_a_second_process_accepts_an_equal_value_that_prints_differently():
     second_process.check_in_second_process(own.Wrapped, [*samples(own.Wrapped)])
+
+
+@pytest.mark.slow
+def test_a_second_process_finds_a_module_that_was_imported_from_its_file(tmp_path, monkeypatch):
+    """`pytest --import-mode=importlib` imports test modules in this way."""
+    path = tmp_path / "test_type.py"
+    path.write_text(f"import {own.__name__} as own\nclass FromFile(own.HighestHashWins): pass")
+    spec = spec_from_file_location("not_on_the_path.test_type", path)
+    module = module_from_spec(spec)
+    monkeypatch.setitem(sys.modules, "not_on_the_path", ModuleType("not_on_the_path"))
+    monkeypatch.setitem(sys.modules, spec.name, module)
+    spec.loader.exec_module(module)
+    with pytest.raises(Discrepancy, match="another PYTHONHASHSEED"):
+        second_process.check_in_second_process(module.FromFile, [*samples(module.FromFile)])
 
 
 def test_a_type_that_no_other_process_can_import_is_checked_without_one():

@@ -76,7 +76,8 @@ class SameCalls:
             shown, kept = _shown(b), b.copy()
         with story.tell("b joins the state that a had before the clear", rules.JOIN):
             forgetting.join(b, older)
-            _expect(story, "b.value unchanged", b, shown, rules.JOIN)
+            # A join also brings back what a reset has removed without having seen it.
+            _expect(story, "b.value unchanged", b, shown, rules.JOIN, rules.RESET)
         if forgetting.can_forget(a):
             self._check_forgetting(story, b, kept, forgetting.ending_of(a, "a"))
 

@@ -24,8 +24,8 @@ SAME_METHOD = Command("", ("same method",))
 NEW_LOG = "a~2"
 """The id under which the node `a` writes after a restore."""
 
-TIMES = tuple(1_800_000_000.0 + seconds for seconds in (0, 0.5, 2, 100, 100_000))
-"""What clocks show. There are few times, so that calls are often simultaneous."""
+TIMES = (*(1_800_000_000.0 + seconds for seconds in (0, 0.5, 2, 100, 100_000)), None)
+"""What clocks show. There are few times, so that calls are often simultaneous. One writer may not know the time."""
 
 
 class Call(NamedTuple):

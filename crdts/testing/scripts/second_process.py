@@ -13,8 +13,10 @@ import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from importlib import import_module
 from importlib.util import module_from_spec, spec_from_file_location
 from inspect import getsource
+from types import ModuleType
 from typing import Any, NamedTuple
 
 from crdts.causality.operation import Operation
@@ -29,7 +31,7 @@ _SEEDS = range(1, 13)
 _ANSWER = b"\nanswer of the second process\n"  # importing the type's module may print something before it
 _MAIN_GUARD = re.compile(r"""^if __name__ *== *["']__main__["']""", re.MULTILINE)
 
-_PROGRAM = f"import sys; sys.path[:] = sys.argv[2:]; from {__name__} import answer; answer(sys.argv[1])"
+_PROGRAM = f"import sys; sys.path[:] = sys.argv[3:]; from {__name__} import answer; answer(*sys.argv[1:3])"
 _PROBE = """
 import sys
 for texts in map(str.split, sys.argv[1:]):
@@ -61,8 +63,9 @@ def sample_of(stage: Stage) -> Sample:
 
 def check_in_second_process(crdt_type: type[Any], samples: Sequence[Sample]) -> None:
     """Raise `Discrepancy` for the first sample that gives another value in a second process."""
-    main_path = _main_path() if crdt_type.__module__ == "__main__" else ""
-    if main_path is None or getattr(sys, "frozen", False):
+    name = crdt_type.__module__
+    path = _main_path() if name == "__main__" else _imported_path(name)
+    if path is None or getattr(sys, "frozen", False):
         return
     try:
         question = pickle.dumps((crdt_type, samples))
@@ -70,7 +73,7 @@ def check_in_second_process(crdt_type: type[Any], samples: Sequence[Sample]) -> 
         return
     printed = b""
     with suppress(OSError, subprocess.TimeoutExpired):
-        printed = _python(["-c", _PROGRAM, main_path, *map(str, sys.path)], _other_seed(samples), question)
+        printed = _python(["-c", _PROGRAM, name, path, *map(str, sys.path)], _other_seed(samples), question)
     if _ANSWER in printed:
         place, how, shown = pickle.loads(printed.partition(_ANSWER)[2])
         story = Story()
@@ -87,6 +90,12 @@ def _main_path() -> str | None:
         if _MAIN_GUARD.search(getsource(main)):
             return main.__file__
     return None
+
+
+def _imported_path(name: str) -> str:
+    """Return the file from which a module was imported, or an empty text if there is none."""
+    spec = getattr(sys.modules.get(name), "__spec__", None)
+    return getattr(spec, "origin", None) or ""
 
 
 def _other_seed(samples: Sequence[Sample]) -> int:
@@ -127,12 +136,10 @@ def _python(arguments: list[str], seed: int, given: bytes = b"") -> bytes:
     ).stdout
 
 
-def answer(main_path: str) -> None:
+def answer(name: str, path: str) -> None:
     """In the second process: read the samples, and print the first that gives another value, if any."""
     question = sys.stdin.buffer.read()
-    if main_path and (spec := spec_from_file_location("__second_process__", main_path)) and spec.loader:
-        sys.modules["__main__"] = sys.modules[spec.name] = main = module_from_spec(spec)
-        spec.loader.exec_module(main)
+    _import(name, path)
     crdt_type, samples = pickle.loads(question)
     for place, sample in enumerate(samples):
         for how, replica in (
@@ -144,6 +151,20 @@ def answer(main_path: str) -> None:
                 sys.stdout.flush()
                 sys.stdout.buffer.write(_ANSWER + pickle.dumps((place, how, rendered(replica.value))))
                 return
+
+
+def _import(name: str, path: str) -> None:
+    """Import the type's module. Use its file if it is a script, or a test module that only pytest finds by name."""
+    if name != "__main__":
+        with suppress(ImportError):
+            import_module(name)
+            return
+    spec = spec_from_file_location("__second_process__" if name == "__main__" else name, path)
+    if spec and spec.loader:
+        sys.modules[name] = sys.modules[spec.name] = module = module_from_spec(spec)
+        spec.loader.exec_module(module)
+        package = name.partition(".")[0]
+        sys.modules.setdefault(package, ModuleType(package))  # `pickle` imports it too
 
 
 def _applied(replica: Any, operations: list[bytes]) -> Any:

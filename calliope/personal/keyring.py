@@ -15,6 +15,7 @@ from importlib import import_module
 from typing import Any, TypeVar
 
 import anyio
+from anyio import to_thread
 
 from calliope.errors import KeyPendingError, KeyStoreError
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
@@ -25,7 +26,7 @@ from calliope.personal.lookups import IN_JOURNALS
 from calliope.personal.sharing import Arrivals
 from calliope.runtime.recent import Recent
 from calliope.runtime.shown_url import without_password
-from calliope.runtime.system import monotonic, run_sync
+from calliope.runtime.system import monotonic
 from calliope.stores.opening import POSTGRES_SCHEMES, is_on_server, missing_extra, path_of
 
 T = TypeVar("T")
@@ -132,7 +133,7 @@ class Keyring:
             async with self._lock:
                 if self._is_due(CHECK_SECONDS / 2):
                     now = self._now()
-                    self._note(now, await run_sync(self._store.destroyed_count))
+                    self._note(now, await to_thread.run_sync(self._store.destroyed_count))
         self._check_server()
 
     @property
@@ -206,20 +207,22 @@ class Keyring:
     async def with_keys(self, subjects: Collection[str]) -> list[str]:
         """Return those subjects that have a key."""
         store = self._store
-        return await run_sync(lambda: [subject for subject in subjects if store.ids_of([subject])])
+        return await to_thread.run_sync(lambda: [subject for subject in subjects if store.ids_of([subject])])
 
     async def ids_of(self, subjects: Collection[str]) -> Collection[bytes]:
         """Return the ids of the keys of subjects."""
-        return await run_sync(self._store.ids_of, subjects)
+        return await to_thread.run_sync(self._store.ids_of, subjects)
 
     async def ids_where(self, is_wanted: Callable[[str], bool]) -> dict[str, bytes]:
         """Return the subjects that meet a condition, with the ids of their keys."""
         store = self._store
-        return await run_sync(lambda: {each: key_id for each, key_id in store.subjects().items() if is_wanted(each)})
+        return await to_thread.run_sync(
+            lambda: {each: key_id for each, key_id in store.subjects().items() if is_wanted(each)}
+        )
 
     async def find(self, key_ids: Collection[bytes]) -> Mapping[bytes, bytes | None]:
         """Ask the store for keys; see `KeyStore.find`."""
-        return await run_sync(self._store.find, key_ids) if key_ids else {}
+        return await to_thread.run_sync(self._store.find, key_ids) if key_ids else {}
 
     async def add(self, keys: Collection[Key]) -> None:
         """Store keys without a subject; see `KeyStore.add`."""
@@ -242,13 +245,13 @@ class Keyring:
         """Ask the store for its count of destroyed keys. Afterwards this process uses none of them."""
         async with self._lock:
             now = self._now()
-            self._note(now, await run_sync(self._store.destroyed_count))
+            self._note(now, await to_thread.run_sync(self._store.destroyed_count))
             return self._destroyed_count
 
     async def destroyed_ids(self) -> Collection[bytes] | None:
         """Return the ids of all destroyed keys; None if the store cannot list them."""
         store = self._store
-        return await run_sync(store.destroyed_ids) if isinstance(store, ListingKeyStore) else None
+        return await to_thread.run_sync(store.destroyed_ids) if isinstance(store, ListingKeyStore) else None
 
     async def destroy(self, key_ids: Collection[bytes]) -> None:
         """Erase keys for ever, here at once and in other processes within `CHECK_SECONDS`."""
@@ -286,7 +289,7 @@ class Keyring:
         """Change the store in a worker thread. A file answers no question until it has synced."""
         self._writer_count += 1
         try:
-            return await run_sync(call, *arguments)
+            return await to_thread.run_sync(call, *arguments)
         finally:
             self._writer_count -= 1
 

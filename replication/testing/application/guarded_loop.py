@@ -12,7 +12,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from math import inf
 from typing import Any, NoReturn
 
@@ -90,18 +90,17 @@ class GuardedLoop(WallClockLoop):
     @contextmanager
     def watching_for_blocks(self) -> Iterator[None]:
         """Interrupt a call that blocks the thread, if the alarm signal is free. It is not on Windows."""
-        is_main = threading.current_thread() is threading.main_thread()
-        if sys.platform == "win32" or not is_main or signal.getsignal(signal.SIGALRM) != signal.SIG_DFL:
+        with ExitStack() as stack:
+            if sys.platform != "win32":
+                is_main = threading.current_thread() is threading.main_thread()
+                if is_main and signal.getsignal(signal.SIGALRM) == signal.SIG_DFL:
+                    signal.signal(signal.SIGALRM, self._on_alarm)
+                    earlier = signal.setitimer(signal.ITIMER_REAL, BLOCKED_SECONDS_MAX, BLOCKED_SECONDS_MAX)
+                    # These run in reverse: our timer stops before its handler goes.
+                    stack.callback(signal.setitimer, signal.ITIMER_REAL, *earlier)
+                    stack.callback(signal.signal, signal.SIGALRM, signal.SIG_DFL)
+                    stack.callback(signal.setitimer, signal.ITIMER_REAL, 0)
             yield
-            return
-        signal.signal(signal.SIGALRM, self._on_alarm)
-        earlier = signal.setitimer(signal.ITIMER_REAL, BLOCKED_SECONDS_MAX, BLOCKED_SECONDS_MAX)
-        try:
-            yield
-        finally:
-            signal.setitimer(signal.ITIMER_REAL, 0)
-            signal.signal(signal.SIGALRM, signal.SIG_DFL)
-            signal.setitimer(signal.ITIMER_REAL, *earlier)
 
     def _on_alarm(self, *_: object) -> None:
         has_turned, self._has_turned = self._has_turned, False

@@ -63,11 +63,13 @@ def test_old_and_new_workers_share_jobs_and_timers(old, new, tmp_path):
                 await timers.fired().take(30).run_drain()
                 fired = await journal.records(types=TimerFired).run_collect()
                 assert len(fired) == 30
-                # Each release continues from the snapshots and events of the other one.
-                for task, count in (("new", SNAPSHOT_EVENTS + 1), ("old", 3), ("new", 3)):
-                    await scheduler.schedule("often", task, Every(timedelta(milliseconds=5)), data=0)
+            # Each release continues from the snapshots and events of the other one. They take turns, because a busy
+            # worker of 0.7.0 ends if its job gets a task that it does not know.
+            for release, name, count in ((new, "new", SNAPSHOT_EVENTS + 1), (old, "old", 3), (new, "new", 3)):
+                await scheduler.schedule("often", name, Every(timedelta(milliseconds=5)), data=0)
+                with worker(release, path, name):
                     await succeeded(journal, "often", count, await journal.head())
-                await scheduler.cancel("often")
+            await scheduler.cancel("often")
             for number in range(30):
                 assert [each.month for each in await charges(journal, f"once-{number}")] == [number]
             assert {each.worker for each in await charges(journal, "often")} == {"old", "new"}

@@ -394,7 +394,7 @@ def goals(small: dict[Task, Cost], large: dict[Task, Cost], growth: float) -> li
     """Return the goals for the larger number of records: each name, figure, and highest figure that meets it."""
     ours = (insert, start, find, edit, rebuild, join)
     return [
-        ("insert, in CPU times of a plain insert", large[insert].cpu / large[plain_insert].cpu, 20),
+        ("insert, in CPU times of a plain insert", large[insert].cpu / large[plain_insert].cpu, 10),
         ("a new device, in the same", large[join].cpu / large[plain_insert].cpu, 7),
         ("rebuilding the index, in the same", large[rebuild].cpu / large[plain_insert].cpu, 3.5),
         ("the growth of a start's CPU time", large[start].cpu / small[start].cpu, 1.2),

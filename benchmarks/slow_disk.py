@@ -127,7 +127,7 @@ def _measure(setting: Setting, seconds: float, space_count: int) -> None:
     rows = [Contender("ours", partial(delay, THIS_RELEASE), bound=2), Contender(LAST_RELEASE, partial(delay, old))]
     note = "One task persists events and updates a key in turn, without a pause."
     show(compare(setting, "Syncs of 10 ms: delay of the event loop, 99th percentile", MILLISECONDS, rows, note))
-    rows = [Contender("ours", partial(speed, THIS_RELEASE)), Contender(LAST_RELEASE, partial(speed, old), target=4)]
+    rows = [Contender("ours", partial(speed, THIS_RELEASE)), Contender(LAST_RELEASE, partial(speed, old))]
     note = "Each space has a device that awaits one update after the other. They run in another process, in memory."
     show(compare(setting, f"Syncs of 10 ms: a hub with {space_count} open spaces", Unit("writes/s"), rows, note))
     print(f"\nThe load was {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors.")

@@ -11,6 +11,8 @@ import pytest
 from hypothesis import find, settings, strategies
 
 from tests import rotation, selection
+from tests.event_loops import anyio_backend as anyio_backend
+from tests.event_loops import pytest_generate_tests as pytest_generate_tests
 from tests.folders import folder_in_memory
 from tests.hanging import Watchdog
 from tests.marks import noting_marks
@@ -113,12 +115,6 @@ def _without_finished_tasks() -> None:
 def _without_marks_left() -> Iterator[None]:
     with noting_marks():
         yield
-
-
-@pytest.fixture(params=["asyncio", "trio"])
-def anyio_backend(request: pytest.FixtureRequest) -> str:
-    """Every asynchronous test runs on both event loops."""
-    return str(request.param)
 
 
 @pytest.fixture(name="folder_in_memory")

@@ -13,7 +13,7 @@ from examples.auction.auction import AUCTION, SITES, Bid, BidPlaced, Event, Fini
 from examples.auction.web import app_of
 from replication import Node
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 PATIENCE_SECONDS = 120
 

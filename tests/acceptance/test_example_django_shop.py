@@ -16,14 +16,9 @@ from calliope import Journal
 from calliope.domain import JournalOffsets
 from tests.outboxes import until
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 ROOT = Path(__file__).parents[2]
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 async def test_committed_orders_reach_the_model_and_the_worker_stops_cleanly(tmp_path):

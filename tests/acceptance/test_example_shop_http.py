@@ -14,16 +14,11 @@ from examples.shop.shipment import ShipmentCreated
 from tests.acceptance.shop_client import NOUNS, ShopClient
 from tests.acceptance.shop_in_process import PAY_WITHIN, ShopInProcess, serving_all, shop_in_process
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 MOMENT = timedelta(seconds=1)
 """A microsecond would take millions of sleeps: while the monotonic clock advances, the wall clock stands still, so a
 process manager that waits for a deadline sleeps for the rest of the time again and again."""
-
-
-@pytest.fixture(scope="module")
-def anyio_backend():
-    return "asyncio"  # aiohttp only works with asyncio
 
 
 @pytest.fixture(scope="module")

@@ -10,12 +10,7 @@ from tests.acceptance.shop_folds import folded, shown, stories
 from tests.acceptance.shop_in_process import ShopInProcess, shop_in_process
 from tests.scale import scaled
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"  # SQLAlchemy only works with asyncio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.mark.parametrize(

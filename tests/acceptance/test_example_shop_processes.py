@@ -16,17 +16,12 @@ from tests.acceptance.shop_client import Answer, ShopClient
 from tests.acceptance.shop_folds import folded, shown, stories
 from tests.acceptance.shop_processes import HUNG_SECONDS, shop_processes
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 ORDERS_AT_ONCE = 5
 
 PAUSE_SECONDS = 0.05
 """The pause between two queries of a view."""
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"  # aiohttp only works with asyncio
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed w
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_reader_gets_from_the_overview_to_the_fields_of_a_record(tmp_path):
     def look(url: str) -> None:
         with opened_page(f"{url}/ui", 60) as page:
@@ -35,7 +35,7 @@ async def test_a_reader_gets_from_the_overview_to_the_fields_of_a_record(tmp_pat
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_records_do_not_crowd_out_the_keys_of_a_replica(tmp_path):
     def look(url: str) -> None:
         with opened_page(f"{url}/ui#/replicas", 60) as page:
@@ -49,7 +49,7 @@ async def test_records_do_not_crowd_out_the_keys_of_a_replica(tmp_path):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_reader_finds_a_record_by_its_id_and_its_words_are_whole(tmp_path):
     word, wanted = "Wasseraufbereitungsanlage", "z/ä #1&2"
 

@@ -317,7 +317,7 @@ def test_the_page_fits_on_a_phone(program):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_failed_erasure_is_shown_until_it_is_done():
     def look(url: str) -> None:
         with opened_page(f"{url}/ui", PATIENCE_SECONDS) as page:
@@ -337,7 +337,7 @@ async def test_a_failed_erasure_is_shown_until_it_is_done():
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_reader_sees_text_in_its_order_and_learns_why_there_are_no_buttons():
     def look(url: str) -> None:
         with opened_page(f"{url}/ui#/event/1", PATIENCE_SECONDS) as page:

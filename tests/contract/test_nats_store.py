@@ -11,13 +11,10 @@ from calliope.testing import (
     SearchingStoreContract,
 )
 from tests.contract.deleted_states import DurablyDeletesStates
+from tests.event_loops import trio_only_in_soak
 from tests.nats import new_journal, server, url_of_journal
 
-
-@pytest.fixture(params=["asyncio", pytest.param("trio", marks=pytest.mark.soak)])
-def anyio_backend(request: pytest.FixtureRequest) -> str:
-    """Both event loops. Servers are slow, so one of the loops is only used in long test runs."""
-    return str(request.param)
+pytestmark = trio_only_in_soak  # servers are slow
 
 
 @pytest.fixture(scope="session")

@@ -13,14 +13,11 @@ from calliope.testing import (
     SearchingStoreContract,
 )
 from tests.contract.deleted_states import DurablyDeletesStates
+from tests.event_loops import trio_only_in_soak
 from tests.pgbouncer import pgbouncer
 from tests.postgres import new_schema, url_of_schema
 
-
-@pytest.fixture(params=["asyncio", pytest.param("trio", marks=pytest.mark.soak)])
-def anyio_backend(request: pytest.FixtureRequest) -> str:
-    """Both event loops. Servers are slow, so one of the loops is only used in long test runs."""
-    return str(request.param)
+pytestmark = trio_only_in_soak  # servers are slow
 
 
 class TestPostgresStore(
@@ -55,12 +52,8 @@ def pooled_url(postgres_url: str) -> Iterator[str]:
         yield url
 
 
+@pytest.mark.event_loops("asyncio")  # the pooler concerns only worker threads
 class TestPostgresStoreBehindPooler(TestPostgresStore):
-    @pytest.fixture
-    def anyio_backend(self) -> str:
-        """The pooler concerns only worker threads, so one event loop is enough."""
-        return "asyncio"
-
     @pytest.fixture(autouse=True)
     def _a_schema_for_each_folder(self, pooled_url: str):
         self._url = pooled_url

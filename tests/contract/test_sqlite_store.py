@@ -11,6 +11,7 @@ from calliope.testing import (
     SearchingStoreContract,
 )
 from tests.contract.deleted_states import DurablyDeletesStates
+from tests.event_loops import trio_only_in_soak
 
 
 class TestSqliteStore(
@@ -26,11 +27,7 @@ class TestSqliteStore(
 
 
 @pytest.mark.slow  # the same code as above, except for one setting
+@trio_only_in_soak
 class TestRelaxedSqliteStore(DurableEventStoreContract):
-    @pytest.fixture(params=["asyncio", pytest.param("trio", marks=pytest.mark.soak)])
-    def anyio_backend(self, request: pytest.FixtureRequest) -> str:
-        """Both event loops. The store only differs in a setting, so one loop is only used in long test runs."""
-        return str(request.param)
-
     async def open_store(self, folder: Path) -> SqliteStore:
         return await SqliteStore.open(folder / "journal.db", durability="relaxed")

@@ -23,12 +23,8 @@ class TestMemoryTransport(TransportContract):
         return self.joining.transport(replica_id, address=f"place {self.count}", cluster=cluster)
 
 
+@pytest.mark.event_loops("asyncio")  # for aiohttp
 class TestWebSocketTransport(TransportContract):
-    @pytest.fixture
-    def anyio_backend(self) -> str:
-        """Return the event loop that aiohttp runs on."""
-        return "asyncio"
-
     async def open_transport(self, replica_id: str, cluster: str) -> Transport:
         patience = Patience(closing=0.02)
         return WebSocketTransport(replica_id, cluster=cluster, listen="127.0.0.1:0", secret="ours", patience=patience)

@@ -24,7 +24,7 @@ TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
 TRACEPARENT = f"00-{TRACE_ID}-b7ad6b7169203331-01"
 ORDER = {"type": "Ordered", "data": {"product": "lamp"}, "event_id": "request-1"}
 
-on_asyncio = pytest.mark.parametrize("anyio_backend", ["asyncio"])  # aiohttp needs it
+on_asyncio = pytest.mark.event_loops("asyncio")  # aiohttp needs it
 
 
 @pytest.fixture

@@ -7,12 +7,7 @@ from replication.keys.forgotten import Forgotten
 from replication.keys.states.key_state import KeyState
 from tests.property.forgetting_stories import tell
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def test_short_stories():

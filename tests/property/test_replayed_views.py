@@ -30,7 +30,7 @@ from replication import Node
 from tests.postgres import new_schema
 from tests.unit.calliope.replicas import send
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 TABLE = "CREATE TABLE IF NOT EXISTS note (stream TEXT, place INTEGER, person TEXT, words TEXT)"
 INSERT = "INSERT INTO note SELECT :stream, coalesce(max(place), 0) + 1, :person, :words FROM note"
@@ -55,11 +55,6 @@ class Seen:
 
 
 NOTHING: Decider[None, Any, Any] = Decider(None, lambda command, _: command, lambda state, _: state)
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 class Listing:

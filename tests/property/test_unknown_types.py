@@ -17,12 +17,7 @@ from tests.property.forgetting_stories import KINDS, Kind, Replica, Story, tell
 from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
 from tests.unit.replication.keys.replicators import EVERYTHING
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ from tests.unit.domain.away import AwayStore, journal_on
 
 pytestmark = [
     pytest.mark.anyio,
-    pytest.mark.parametrize("anyio_backend", ["asyncio"]),
+    pytest.mark.event_loops("asyncio"),
     pytest.mark.filterwarnings("ignore::calliope.streams.snapshots.UnreadableSnapshotWarning"),  # after the upgrade
 ]
 

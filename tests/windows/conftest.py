@@ -5,6 +5,8 @@ import logging
 import apsw
 import pytest
 
+from tests.event_loops import anyio_backend as anyio_backend
+
 
 class PollingConnection(apsw.Connection):
     def set_busy_timeout(self, milliseconds):
@@ -15,11 +17,6 @@ class PollingConnection(apsw.Connection):
 @pytest.fixture(autouse=True)
 def _with_polling_locks(monkeypatch):
     monkeypatch.setattr(apsw, "Connection", PollingConnection)
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

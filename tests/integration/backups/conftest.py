@@ -8,11 +8,6 @@ from tests import nats, postgres
 from tests.pgbouncer import pgbouncer
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
 @pytest.fixture(scope="package")
 def postgres_url() -> Iterator[str]:
     with postgres.server(waits_for_disk=False) as url:

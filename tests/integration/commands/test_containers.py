@@ -15,15 +15,10 @@ from anyio.abc import SocketAttribute, SocketStream
 
 from tests.integration.commands.test_node_command import PATIENCE_SECONDS, Machine, Service, asked
 
-pytestmark = [pytest.mark.anyio, pytest.mark.soak]
+pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 
 GONE = (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError)
 TOKEN = "the token of the clients"
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 class Balancer:

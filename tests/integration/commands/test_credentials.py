@@ -13,14 +13,9 @@ from replication.http_api.server import Tokens, serving
 from replication.transports.websocket import WebSocketTransport
 from tests.integration.commands.test_node_command import write_certificate
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 OLD, NEW = b"the old one, long enough", b"the new one, long enough"
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 async def replicates(node: Node) -> None:

@@ -12,14 +12,9 @@ from crdts import GCounter
 from replication import Node
 from tests.integration.commands.test_node_command import PATIENCE_SECONDS, Machine, Service, asked
 
-pytestmark = [pytest.mark.anyio, pytest.mark.soak]
+pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 
 NODE = ("node", "--data", "old.db", "--http", "127.0.0.1:0")
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from replication.records.inspection.counts import count_keys
 from tests import nats
 from tests.postgres import new_schema, url_of_schema
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 
 async def keys_are_counted(url: str) -> None:

@@ -25,6 +25,8 @@ from replication.transports.websocket import PATH
 from tests.unit.personal.people import ADA, Registered
 from tests.unit.personal.replicas import emails, people
 
+pytestmark = pytest.mark.event_loops("asyncio")
+
 ROOT = Path(__file__).parents[3]
 COMMAND = [sys.executable, "-m", "replication.cli"]
 PATIENCE_SECONDS = 90
@@ -92,12 +94,6 @@ class Machine:
             if process.poll() is None:
                 process.kill()
             process.communicate()
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 @pytest.fixture
@@ -219,7 +215,7 @@ async def test_a_node_archives_old_replicated_events(machine: Machine) -> None:
 
 @pytest.mark.soak
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_node_keeps_files_in_the_given_folder(machine: Machine) -> None:
     job = make_dataclass("Job", [("photo", File)])
     node = Node.open(machine.folder / "a.db", replica_id="a", listen="127.0.0.1:0")

@@ -36,12 +36,7 @@ from tests.integration.commands.repairs import (
 )
 from tests.postgres import new_schema, url_of_schema
 
-pytestmark = [pytest.mark.slow, pytest.mark.anyio]
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.slow, pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(autouse=True)

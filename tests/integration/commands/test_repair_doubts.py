@@ -29,12 +29,7 @@ from tests.integration.commands.repairs import (
     till,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.anyio]
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.slow, pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(autouse=True)

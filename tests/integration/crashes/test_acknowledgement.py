@@ -64,7 +64,7 @@ def calls_by_strace(folder: Path) -> list[Call]:
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_each_acknowledgement_follows_the_sync_of_its_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -74,7 +74,7 @@ async def test_each_acknowledgement_follows_the_sync_of_its_events(
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_the_check_detects_unsynced_acknowledgements_under_relaxed_durability(tmp_path: Path) -> None:
     calls = await calls_in_the_file_layer(tmp_path / "journal.db", "relaxed")
     assert unsynced_acknowledgements(calls) == (REQUESTS, REQUESTS)
@@ -82,7 +82,7 @@ async def test_the_check_detects_unsynced_acknowledgements_under_relaxed_durabil
 
 @pytest.mark.soak
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_each_acknowledgement_follows_its_sync_at_the_system_call_level(tmp_path: Path) -> None:
     if has_strace():
         calls = calls_by_strace(tmp_path)

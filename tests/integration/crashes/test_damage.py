@@ -13,7 +13,7 @@ from calliope.errors import CorruptJournalError, JournalFormatError
 from calliope.streams.snapshots import UnreadableSnapshotWarning
 from tests.integration.crashes.damaging import Source, contents, damaged_copy, replies, sources
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def outcome(source: Source, path: Path) -> str:

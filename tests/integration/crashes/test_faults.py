@@ -18,7 +18,7 @@ from tests.integration.crashes.power_cut import Disk, write_files
 from tests.integration.journals.journal_workload import Acknowledgement, check, event_id, persist, work
 from tests.scale import FULL
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 CALLERS = 4
 ATTEMPTS_MAX = 20

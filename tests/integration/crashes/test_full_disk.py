@@ -27,7 +27,7 @@ FOR_EVER = 10**9
 LIMIT_BYTES = 192 * 1024
 BALLAST_BYTES = 768 * 1024
 
-asynchronous = pytest.mark.parametrize("anyio_backend", ["asyncio"])
+asynchronous = pytest.mark.event_loops("asyncio")
 
 
 @pytest.mark.anyio

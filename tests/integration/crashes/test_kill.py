@@ -69,27 +69,27 @@ async def killed_repeatedly(path: Path, kills: int) -> None:
     print(f"{kills} kills, {len(acknowledged)} acknowledged requests, none lost")
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.anyio
 async def test_acknowledged_events_survive_sigkill(tmp_path: Path) -> None:
     await killed_repeatedly(tmp_path / "journal.db", 3)
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.anyio
 async def test_a_process_continues_when_another_one_with_the_same_journal_is_killed(tmp_path: Path) -> None:
     await survived(tmp_path / "journal.db", 2)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.anyio
 async def test_a_process_continues_when_thirty_others_with_the_same_journal_are_killed(tmp_path: Path) -> None:
     await survived(tmp_path / "journal.db", 30)
 
 
 @pytest.mark.soak(seconds=35)
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.anyio
 @pytest.mark.release_check
 async def test_acknowledged_events_survive_fifty_sigkills_of_one_journal(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from tests.integration.journals.journal_workload import (
     work,
 )
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def recorded_run(folder: Path, requests: int) -> tuple[list[FileCall], list[Acknowledgement]]:

@@ -19,7 +19,7 @@ from calliope.verification import verify_journal
 from tests.integration.crashes.faulty_file_layer import Fault, FaultyFileLayer, FileCall, fail_io, fill_disk
 from tests.integration.crashes.power_cut import Disk, write_files
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LEFT = Selection(skip_removed=True)
 

@@ -13,15 +13,10 @@ from calliope.web.documents import DocumentError, Documents
 from tests.integration.documents.editors import append, text_of
 from tests.integration.documents.test_edits import embed, take
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 JSON = b'{"q":1,"w":2,"e":3,"r":4,"t":5,"x":919.2818277163375}'
 SUBDOCUMENT = b"\4page\x76\1\4meta\x77\5title"
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

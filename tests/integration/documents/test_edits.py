@@ -14,12 +14,7 @@ from replication import Node
 from replication.http_api.keys.documents import NodeDocuments
 from tests.integration.documents.editors import append, editor, framed, text_of
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

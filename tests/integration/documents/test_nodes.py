@@ -18,14 +18,9 @@ from replication.transports.memory import MemoryNetwork
 from tests.integration.documents.editors import append, eventually, remote_editor, text_of
 from tests.samples import for_each_sample
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 WRITER, READER = b"writer-0123456789abcdef", b"reader-0123456789abcdef"
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @asynccontextmanager

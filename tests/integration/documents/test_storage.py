@@ -22,7 +22,7 @@ from calliope.web.documents.restoring import way_back
 from tests.integration.documents.editors import append, text_of
 from tests.samples import for_each_sample
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 ROOT = Path(__file__).parents[3]
 
@@ -31,11 +31,6 @@ ROOT = Path(__file__).parents[3]
 @dataclass(frozen=True)
 class Sold:
     count: int
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

@@ -12,12 +12,7 @@ from sqlalchemy import event
 from calliope.domain.sql_view import SqlView
 from calliope.domain.views.engines.sqlite_driver import connect
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.mark.parametrize("is_writer", [False, True])

@@ -19,7 +19,7 @@ from tests.unit.domain.accounts import Account, accounts
 from tests.unit.domain.projections import test_partitions
 from tests.unit.domain.projections.test_partitions import count
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def share_and_take_over(url: str, sent: Path) -> None:

@@ -9,12 +9,7 @@ from calliope import Journal
 from tests.forking import ForkServer
 from tests.integration.domain.projecting import CRASHED, Counted
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

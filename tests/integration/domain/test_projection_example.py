@@ -13,7 +13,7 @@ from calliope.domain.projections.projection import Projection
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @event("projection-example-created")
@@ -32,11 +32,6 @@ def example():
     """Return the example as the source of a function: the indented lines and those between them."""
     block = re.search(r"^    view = .*?(?=^\S)", inspect.getdoc(module), re.DOTALL | re.MULTILINE).group()
     return "async def main(journal):\n" + textwrap.indent(textwrap.dedent(block), "    ")
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 async def test_the_example_puts_a_product_into_a_table(tmp_path, monkeypatch, capsys):

@@ -15,12 +15,7 @@ from tests.integration.postgres.test_pooler import LEFT_IN_SESSION, SESSIONS
 from tests.integration.postgres.test_settings import database
 from tests.pgbouncer import in_each_session, pgbouncer
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from calliope.domain.sql_view import SqlView
 from calliope.domain.views.engines.postgres import schema_beside
 from tests.integration.domain.view_engines import DRIVERS, engine_for, engine_in_new_schema, with_driver
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PATIENCE_SECONDS = 60.0
 
@@ -35,11 +35,6 @@ INSERT = "INSERT INTO number (n) VALUES (:n)"
 @dataclass(frozen=True)
 class Counted:
     n: int
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 @pytest.fixture(params=DRIVERS)

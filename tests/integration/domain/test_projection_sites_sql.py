@@ -11,7 +11,7 @@ from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
 from tests.unit.calliope.replicas import exchange, opened_journals
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 TABLE = "CREATE TABLE IF NOT EXISTS seat (number INTEGER PRIMARY KEY, guest TEXT NOT NULL)"
 
@@ -20,11 +20,6 @@ TABLE = "CREATE TABLE IF NOT EXISTS seat (number INTEGER PRIMARY KEY, guest TEXT
 class Reserved:
     seat: int
     guest: str
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 async def test_views_are_equal_at_every_site_and_rebuilt_once(tmp_path: Path) -> None:

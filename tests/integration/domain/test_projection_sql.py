@@ -17,7 +17,7 @@ from calliope.domain.projections.projection import Projection
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 TABLE = "CREATE TABLE IF NOT EXISTS number (id INTEGER PRIMARY KEY, n INTEGER NOT NULL, text TEXT)"
 
@@ -26,11 +26,6 @@ TABLE = "CREATE TABLE IF NOT EXISTS number (id INTEGER PRIMARY KEY, n INTEGER NO
 @dataclass(frozen=True)
 class Counted:
     n: int
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"  # SQLAlchemy's async API supports only asyncio
 
 
 @pytest.fixture

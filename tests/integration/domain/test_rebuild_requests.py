@@ -14,7 +14,7 @@ from calliope.inspection.followers import followers_of
 from replication.commands import lag
 from tests.integration.commands.test_parked_command import calliope
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 TABLE = "CREATE TABLE IF NOT EXISTS sales (price INTEGER)"
 
@@ -22,11 +22,6 @@ TABLE = "CREATE TABLE IF NOT EXISTS sales (price INTEGER)"
 @dataclass(frozen=True)
 class Sold:
     product: str
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from calliope.domain import Repository
 from tests.integration.domain.commanding import RAFFLE, Claim, Claimed, Raffle
 from tests.postgres import new_schema, server, url_of_schema
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 AGGREGATES = 100
 

@@ -19,7 +19,7 @@ from calliope.verification import verify_journal
 from tests.forking import Fork, ForkServer
 from tests.integration.domain.timers_workload import Counted, Done, Ran
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 Program = subprocess.Popen[str] | Fork
 Start = Callable[..., Program]

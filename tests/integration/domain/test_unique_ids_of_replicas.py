@@ -12,7 +12,7 @@ from replication import Node
 from tests.manual import programs_in
 from tests.outboxes import until
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 KINDS = pytest.mark.parametrize("kind", ["receptor", "process"])
 LAST = 999

@@ -13,9 +13,9 @@ from calliope.domain import Outbox, ProjectionParkedError
 from tests.integration.domain import test_view_objects
 from tests.integration.domain.test_view_objects import Step, on_sqlite, run
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-anyio_backend, server, club = test_view_objects.anyio_backend, test_view_objects.server, test_view_objects.club
+server, club = test_view_objects.server, test_view_objects.club
 
 RAISE = "UPDATE box SET n = n + 10"
 TRIGGER = f"CREATE TRIGGER IF NOT EXISTS counted AFTER INSERT ON log BEGIN {RAISE}; END"

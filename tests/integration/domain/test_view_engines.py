@@ -17,9 +17,9 @@ from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, r
 from tests.integration.domain.test_view_tables import ADD, NUMBERS, adding, numbers
 from tests.postgres import new_schema
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-anyio_backend, server, club = test_view_objects.anyio_backend, test_view_objects.server, test_view_objects.club
+server, club = test_view_objects.server, test_view_objects.club
 
 SALE = Table(
     "sale",

@@ -12,15 +12,10 @@ from calliope.domain.views.switching import purging
 from tests.integration.domain.clubs import JOIN, MEMBERS, Joined, deleting, emails, opened_club, until
 from tests.integration.domain.view_engines import DRIVERS, with_driver
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 on_sqlite = pytest.mark.parametrize("server", ["sqlite"], indirect=True)
 on_postgres = pytest.mark.parametrize("server", DRIVERS, indirect=True)
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture(params=["sqlite", *DRIVERS])

@@ -16,7 +16,7 @@ from calliope import Journal
 from calliope.domain import ProjectionParkedError, SqlView
 from tests.integration.reaching.test_costs import order, sales
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @dataclass

@@ -13,14 +13,9 @@ from tests.integration.domain.clubs import MEMBERS, Joined
 from tests.integration.domain.shop_classes import CLASSES, Base
 from tests.integration.domain.view_engines import DRIVERS, new_database, with_driver
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 EXPECTED = {("add_table", "account"), ("remove_table", "obsolete")}
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 def generated(url, *, is_filtered=True):

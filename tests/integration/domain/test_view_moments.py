@@ -17,9 +17,9 @@ from tests.integration.domain.shop_classes import CLASSES, Order
 from tests.integration.domain.test_view_objects import on_postgres, place, run
 from tests.integration.domain.test_view_tables import NUMBERS
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-anyio_backend, server = test_view_objects.anyio_backend, test_view_objects.server
+server = test_view_objects.server
 plain_club = test_view_objects.club
 
 COUNT = text("SELECT count(*) FROM member")

@@ -18,7 +18,7 @@ from tests.integration.domain.clubs import Joined, opened_club
 from tests.integration.domain.shop_classes import CLASSES, Account, Label, Line, Order, Status
 from tests.integration.domain.view_engines import DRIVERS, new_database, with_driver
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 on_sqlite = pytest.mark.parametrize("server", ["sqlite"], indirect=True)
 on_postgres = pytest.mark.parametrize("server", DRIVERS, indirect=True)
@@ -27,11 +27,6 @@ on_postgres = pytest.mark.parametrize("server", DRIVERS, indirect=True)
 @dataclass
 class Step:
     number: int
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture(params=["sqlite", *DRIVERS])

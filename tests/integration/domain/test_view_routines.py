@@ -10,9 +10,9 @@ from tests.integration.domain import test_view_changes
 from tests.integration.domain.test_view_changes import RAISE, TRIGGER, Box, Stamp, pack
 from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-anyio_backend, server = test_view_changes.anyio_backend, test_view_changes.server
+server = test_view_changes.server
 club, view = test_view_changes.club, test_view_changes.view
 
 NOTE = "INSERT INTO log VALUES (1)"

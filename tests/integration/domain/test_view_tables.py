@@ -28,9 +28,9 @@ from calliope.domain.views.engines.engine import transaction
 from tests.integration.domain import test_view_objects
 from tests.integration.domain.test_view_objects import Step, on_postgres, on_sqlite, run, stepping
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-anyio_backend, server, club = test_view_objects.anyio_backend, test_view_objects.server, test_view_objects.club
+server, club = test_view_objects.server, test_view_objects.club
 
 NUMBERS = "CREATE TABLE IF NOT EXISTS number (n INTEGER PRIMARY KEY)"
 ADD = "INSERT INTO number VALUES (:n)"

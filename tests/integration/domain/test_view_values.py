@@ -20,9 +20,9 @@ from tests.integration.domain import test_view_objects
 from tests.integration.domain.test_view_changes import listen
 from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-anyio_backend, server, club = test_view_objects.anyio_backend, test_view_objects.server, test_view_objects.club
+server, club = test_view_objects.server, test_view_objects.club
 
 PLAIN, GOLD = object(), object()
 

@@ -17,7 +17,7 @@ from tests.integration.domain.clubs import JOIN, MEMBERS, Club, Joined, deleting
 from tests.integration.domain.view_engines import DRIVERS, with_driver
 from tests.samples import for_each_sample
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 WIDER = (
@@ -27,11 +27,6 @@ WIDER = (
 JOIN_WIDER = "INSERT INTO member VALUES (:member, :email, 2)"
 SALES = "CREATE TABLE IF NOT EXISTS sales (cents INTEGER)"
 REFUNDS = "CREATE TABLE IF NOT EXISTS refunds (cents INTEGER)"
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture(params=["sqlite", *DRIVERS])

@@ -13,15 +13,10 @@ from calliope import Journal
 from tests.integration.domain.clubs import Club, deleting, opened_club, until
 from tests.integration.domain.view_engines import engine_for
 
-pytestmark = [pytest.mark.anyio, pytest.mark.soak]
+pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 
 TABLE = "CREATE TABLE IF NOT EXISTS member (id TEXT, email TEXT, version INTEGER)"
 ROUNDS = 6
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 async def work(folder: str, url: str, schema: str, version: str, has_handler: str) -> None:

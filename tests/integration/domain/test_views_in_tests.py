@@ -15,7 +15,7 @@ from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
 from tests.integration.domain.clubs import JOIN, MEMBERS, Joined, emails
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 ROOT = Path(__file__).parents[3]
 
@@ -86,11 +86,6 @@ class InATransaction(TestCase):
             asyncio.run(project([1]))
         sqlite_driver.LOCKED_SECONDS = 60
 """
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 async def test_a_view_in_memory_is_empty_at_first_can_be_rebuilt_and_leaves_nothing(tmp_path, monkeypatch):

@@ -21,7 +21,7 @@ from tests.integration.reaching.places import Pair, pair_of_servers, sql, start_
 from tests.nats import OwnCluster, OwnServer, own_cluster
 from tests.switchboard import Switchboard, switchboard
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SEED = int(os.environ.get("CALLIOPE_TEST_SEED", "1"))
 
@@ -29,11 +29,6 @@ STREAMS = ("shop", "shop_notes", "shop_log")
 
 Fault = Callable[[], AbstractAsyncContextManager[None]]
 """Makes a server sick during a block, and repairs it afterwards."""
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 async def live_through(service: Service, faults: list[Fault], random: Random, caplog) -> None:

@@ -14,7 +14,7 @@ from replication.engine.files.file import FILE_BYTES_MAX
 from replication.engine.files.folder import RESERVE_BYTES
 from tests.integration.files.vans import content, stored, van
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def pieces(*blocks):

@@ -14,7 +14,7 @@ from tests.integration.files.vans import attached, content, van
 from tests.integration.spaces.hubs import PATIENCE, admitted, hub_in
 from tests.samples import for_each_sample
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 LIMIT = 1_000_000
 

@@ -26,17 +26,12 @@ from replication.spaces.backups import saving
 from tests.integration.spaces.hubs import add, admitted, device, hub_in, until
 from tests.samples import for_each_sample
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @dataclass
 class Job:
     photo: File
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture(autouse=True)

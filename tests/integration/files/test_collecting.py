@@ -12,7 +12,7 @@ from replication.records import File, Records
 from tests.integration.files.vans import Job, attached, content, server, stored, van
 from tests.integration.spaces.hubs import PATIENCE, QUICK, admitted, hub_in, until
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 HASTY = replace(QUICK, keep_unused_files_seconds=0.1)
 

@@ -23,7 +23,7 @@ from replication.records.inspection.stored_fields import stored_fields
 from replication.records.shape import Shape
 from tests.unit.replication.records.devices import DictTable
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PUMP, VALVE = File(f"file-sha256-4-{'a' * 64}", "pümp.jpg"), File(f"file-sha256-5-{'b' * 64}", "valve.jpg")
 
@@ -66,11 +66,6 @@ PLACES = [
 ]
 
 UNTYPED = [(Any, lambda file: file), (dict, lambda file: {"front": [file]})]
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from replication.spaces import Reader
 from tests.integration.files.vans import Job, attached, content, damage, server, stored, van
 from tests.integration.spaces.hubs import PATIENCE, admitted, hub_in, until
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def test_nodes_without_files_have_no_task_message_or_folder_for_them(tmp_path, monkeypatch):

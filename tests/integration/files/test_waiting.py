@@ -7,7 +7,7 @@ from replication import FileUnavailableError, Node, QuorumTimeoutError
 from tests.integration.files.vans import attached, content, van
 from tests.integration.spaces.hubs import admitted, hub_in
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def test_evict_and_fetch_wake_a_sleeping_space(tmp_path):

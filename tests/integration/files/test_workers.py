@@ -18,7 +18,7 @@ from replication.asgi.connecting import CutOffError
 from replication.engine.files.file import FILE_BYTES_MAX
 from replication.records import File
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 CONTENT = bytes(range(251)) * 5_000
 
@@ -28,11 +28,6 @@ ABSENT = File(f"file-sha256-4-{'a' * 64}", "absent.jpg")
 @dataclass
 class Job:
     photo: File
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

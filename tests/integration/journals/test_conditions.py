@@ -155,7 +155,7 @@ async def test_a_cancelled_request_is_written_once_and_whole(url, manner):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_the_journal_of_a_node_checks_conditions_for_plain_streams(url, tmp_path):
     async with Node.open(url, replica_id="berlin", mark_file=tmp_path / "mark") as node:
         journal, happened = node.journal, UntypedEvent("Happened", {})
@@ -167,7 +167,7 @@ async def test_the_journal_of_a_node_checks_conditions_for_plain_streams(url, tm
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_nats_refuses(nats_url):
     async with Journal.open(nats.url_of_journal(nats_url, nats.new_journal())) as journal:
         with pytest.raises(TypeError, match="one lock for the whole journal"):

@@ -14,7 +14,7 @@ from replication.core.forks.checksums import Checksums
 from tests.data.stored.write_nodes import Arrived
 from tests.integration.journals.test_stored_samples import STORED, nats_urls, postgres_urls, sqlite_urls
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 URLS = {"sqlite": sqlite_urls, "postgres": postgres_urls, "nats": nats_urls}
 

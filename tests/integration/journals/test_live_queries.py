@@ -51,13 +51,13 @@ async def follow_all(path: Path, followers: int, stream_count: int) -> None:
     assert sorted(seen) == sorted(begun) == list(range(followers))
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_thousands_of_live_queries_see_a_new_event(tmp_path: Path) -> None:
     await follow_all(tmp_path / "journal.db", 2_000, 100)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("stream_count", [1, 10_000])
 async def test_ten_thousand_live_queries_see_a_new_event(tmp_path: Path, stream_count: int) -> None:
     await follow_all(tmp_path / "journal.db", 10_000, stream_count)

@@ -18,7 +18,7 @@ from tests.unit.personal.replicas import emails, has_forgotten, people
 from tests.unit.personal.test_personal_snapshots import Addresses, book
 from tests.unit.personal.test_personal_views import TABLE, addresses
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @contextmanager

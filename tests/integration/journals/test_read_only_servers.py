@@ -8,7 +8,7 @@ from calliope import Journal, JournalFormatError, ReadOnlyJournalError, Sink, Un
 from tests import nats
 from tests.postgres import new_schema, url_of_schema
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 EVENT = UntypedEvent("t", 1)
 

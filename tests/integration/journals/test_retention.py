@@ -27,7 +27,7 @@ from tests.unit.retention.replicas import QUICK, Cluster, Said, agree, chat, ent
 from tests.unit.retention.test_removing_events import mixed_history
 from tests.unit.retention.test_states_after_removal import amounts_in
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 class Storage(NamedTuple):

@@ -15,7 +15,7 @@ from tests import nats, postgres
 from tests.integration.journals import first_starts
 from tests.integration.journals.first_starts import WORKERS, Registered, Started
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

@@ -62,7 +62,7 @@ def nats_urls(sample: Path, folder: Path) -> Iterator[tuple[str, str]]:
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("urls", [sqlite_urls, postgres_urls, nats_urls], ids=["sqlite", "postgres", "nats"])
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_a_journal_of_an_earlier_release_opens_completely_and_can_be_written(version, urls, tmp_path):
@@ -90,7 +90,7 @@ async def test_a_journal_of_an_earlier_release_opens_completely_and_can_be_writt
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_an_sqlite_journal_of_format_3_knows_what_was_removed(tmp_path):
     """`write_removals.py` wrote the sample."""
     path = tmp_path / "journal.db"
@@ -107,7 +107,7 @@ async def test_an_sqlite_journal_of_format_3_knows_what_was_removed(tmp_path):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_events_can_be_removed_from_an_sqlite_journal_of_an_earlier_release(version, tmp_path):
     with sqlite_urls(STORED / version, tmp_path) as (url, _):
@@ -149,7 +149,7 @@ def test_bytes_of_added_operations_are_read(name, value):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_mark_file_of_format_1_is_taken_over(tmp_path):
     (tmp_path / "mark").write_bytes(bytes.fromhex(ADDITIONS["mark file"]))
     logs = set()

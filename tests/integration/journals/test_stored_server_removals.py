@@ -13,7 +13,7 @@ from calliope.testing.requests import append_of
 from tests.integration.journals.test_stored_samples import STORED, nats_urls, postgres_urls
 from tests.searches import LEFT, check_searches
 
-pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.mark.parametrize(("store_type", "urls"), [(PostgresStore, postgres_urls), (NatsStore, nats_urls)])

@@ -19,7 +19,7 @@ from tests.forking import ForkServer
 from tests.integration.journals.journal_workload import Acknowledgement, Step, check, persist, work
 from tests.integration.journals.second_process import CONTENDED, PINGS, Ping, contend
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 WORKLOAD = "tests.integration.journals.journal_workload"
 CALLERS = 8

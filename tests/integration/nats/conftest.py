@@ -8,11 +8,6 @@ from tests.integration.nats.server_requests import PATIENCE_SECONDS
 from tests.nats import OwnServer, new_journal, own_server, url_of_journal
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
 @pytest.fixture(scope="module")
 def running() -> Iterator[OwnServer]:
     with own_server() as server:

@@ -21,7 +21,7 @@ from tests.integration.journals.test_stored_samples import STORED, nats_urls
 from tests.unit.retention.journals import write
 from tests.unit.retention.replicas import Cluster, agree, entries_in, heard, say
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from tests.nats import own_server, server
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_journal_moves_from_a_file_to_jetstream_and_back(tmp_path: Path) -> None:
     with server() as url:
         async with (

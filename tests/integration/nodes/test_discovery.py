@@ -11,7 +11,7 @@ from zeroconf import NotRunningException, Zeroconf
 from replication.connections import discovery
 from replication.connections.discovery import Discovery
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SECONDS = 120.0
 """A timeout that only serves to end a hanging test."""
@@ -29,11 +29,6 @@ async def main(cluster, replica_id, address):
 
 anyio.run(main, *sys.argv[1:])
 """
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 class Heard:

@@ -15,14 +15,9 @@ from replication.transports.memory import MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
 from tests.samples import for_each_sample
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 QUICK = Settings(gossip_interval_seconds=0.05, garbage_bytes=0)
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 @pytest.fixture

@@ -45,12 +45,7 @@ from tests.integration.nodes.hostile import (
 SECONDS = 120.0
 """A timeout that only serves to end a hanging test."""
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 class Watched:

@@ -15,7 +15,7 @@ from replication.keys.operations_behind import OPERATIONS_BEHIND_BYTES_MAX
 from replication.keys.states.cache import CACHED_KEYS_MAX
 from replication.transports.memory import MemoryNetwork
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 KEYS = 100_000
 TASKS = 256
@@ -26,12 +26,6 @@ QUICK = Settings(gossip_interval_seconds=0.05)
 IDLE_ROUNDS = 40
 LONG = 600.0
 """A timeout in seconds that only ends a test that hangs. The snapshot alone takes about 20 seconds of CPU time."""
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return one event loop; other tests cover the differences between the two."""
-    return "asyncio"
 
 
 def node_on(network: MemoryNetwork, path: Path, replica_id: str, *peers: str) -> Node:

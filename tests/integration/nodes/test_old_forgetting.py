@@ -13,7 +13,7 @@ from tests.integration.journals.test_stored_samples import STORED, nats_urls, po
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
 from tests.integration.nodes.test_forgetting import values_of
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SAMPLE = STORED / "forgotten-writers"
 URLS = {"sqlite": sqlite_urls, "postgres": postgres_urls, "nats": nats_urls}

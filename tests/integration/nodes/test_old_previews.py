@@ -15,7 +15,7 @@ from tests.data.stored.write_previews import CATALOGUE, Arrived, node_on
 from tests.integration.journals.test_stored_samples import STORED, nats_urls, postgres_urls, sqlite_urls
 from tests.integration.nodes.replicas_on_servers import replica_store_of, same
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SAMPLE = STORED / "previews"
 PREVIEWED_AND_CHANGED = {"basket": {"milk", "jam"}, "visits": 4}

@@ -9,7 +9,7 @@ from calliope.domain.sql_view import SqlView
 from replication import Node
 from replication.http_api.server import serving
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["trio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("trio")]
 
 
 @pytest.mark.parametrize("discover", [False, True])

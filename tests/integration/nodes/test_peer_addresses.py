@@ -12,12 +12,7 @@ from replication import Node
 from replication.errors import PeerRefusedError
 from tests.integration.nodes.websocket_ends import SECONDS, dialling, listening
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def count(node: Node, replicas: int) -> None:

@@ -23,12 +23,7 @@ from tests.tinyproxy import tinyproxy
 
 SECRET = "s" * 32
 within = asyncio.timeout
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(autouse=True)

@@ -16,12 +16,7 @@ from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replic
 from tests.integration.nodes.test_forgetting import node_on
 from tests.marks import reboot
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

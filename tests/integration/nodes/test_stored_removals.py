@@ -13,12 +13,7 @@ from tests.integration.nodes.replicas_on_servers import (
     check_that_waits_cover_other_processes,
 )
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

@@ -16,17 +16,12 @@ from replication.spaces import Hub, Reader
 from tests import nats, postgres
 from tests.unit.replication.keys.copies import Copy
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 
 @dataclass(frozen=True)
 class Noted:
     text: str
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture(params=["sqlite", "postgres", "nats"])

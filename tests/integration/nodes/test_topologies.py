@@ -13,6 +13,8 @@ from replication.connections.links import Links
 from replication.core.settings import Settings
 from tests.integration.nodes.cables import Cable, cable_to
 
+pytestmark = pytest.mark.event_loops("asyncio")
+
 SECONDS = 120.0
 """A timeout that only serves to end a hanging test."""
 
@@ -36,11 +38,6 @@ class Seen:
     """An event."""
 
     by: str
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 @pytest.fixture(autouse=True)

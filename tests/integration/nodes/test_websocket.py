@@ -17,12 +17,7 @@ SECRET = "Schlüssel"
 within = asyncio.timeout
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.mark.parametrize("secret", [None, SECRET])

@@ -15,12 +15,7 @@ from tests.integration.nodes.websocket_ends import SECONDS, dialling, listening
 
 within = asyncio.timeout
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def upgraded(request: bytes) -> bytes:

@@ -7,14 +7,9 @@ from replication.errors import ConnectionLostError
 from replication.transports.protocol import Connection
 from tests.integration.nodes.websocket_ends import SECONDS, transport
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 QUICK = Backoff(first_seconds=0.02, longest_seconds=0.1)
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 class Replica:

@@ -11,12 +11,7 @@ from tests.integration.nodes.websocket_ends import SECONDS, dialling, impatient,
 within = asyncio.timeout
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(scope="module")

@@ -17,11 +17,6 @@ collect_ignore = (
 
 
 @pytest.fixture
-def anyio_backend():
-    return "asyncio"
-
-
-@pytest.fixture
 def connect(postgres_url):
     """Returns a new connection of psycopg2, which an older project has too."""
     return partial(psycopg2.connect, postgres_url)

@@ -8,11 +8,6 @@ from tests.integration.postgres.statements import PATIENCE_SECONDS
 from tests.postgres import OwnServer, new_schema, own_server, url_of_schema
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
 @pytest.fixture(scope="session")
 def running() -> Iterator[OwnServer]:
     """A server on which tests may create roles and end connections, but which they never kill."""

@@ -46,7 +46,7 @@ def test_a_destroyed_key_is_remembered_and_its_subject_is_not(postgres_url):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio", "trio"])
+@pytest.mark.event_loops("asyncio", "trio")
 async def test_a_journal_uses_keys_in_postgres(postgres_url, tmp_path):
     keys = postgres.url_of_schema(postgres_url, postgres.new_schema())
     async with Journal.open(tmp_path / "shop.db", keys=keys) as journal:
@@ -124,7 +124,7 @@ def test_keys_use_the_primary_and_follow_a_failover(running):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_the_event_loop_runs_while_a_reader_waits_for_the_server_of_its_keys():
     with postgres.own_server() as server:
         async with Journal.open("memory://", keys=f"{server.url}&timeout=300") as journal:

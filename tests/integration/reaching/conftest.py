@@ -5,11 +5,6 @@ import pytest
 from tests.integration.reaching.places import Pair, pair_of_servers
 
 
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
-
-
 @pytest.fixture(autouse=True)
 def _short_pauses(monkeypatch) -> None:
     monkeypatch.setattr("calliope.flow.Backoff.pause_seconds", lambda *_: 0.02)

@@ -17,7 +17,7 @@ from calliope import Journal
 from calliope.domain.sql_view import SqlView
 from tests.integration.reaching.test_costs import order, sales
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 class Shown(TypeDecorator):
@@ -54,11 +54,6 @@ class Lazy:
 
 class Struct(msgspec.Struct):
     items: list
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

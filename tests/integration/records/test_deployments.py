@@ -12,11 +12,10 @@ import pytest
 from calliope import JournalBusyError
 from replication.asgi import key_calls, own_index
 from replication.records import StoredAs
-from tests.integration.records.test_workers import anyio_backend as anyio_backend
 from tests.integration.records.test_workers import nodes as nodes
 from tests.unit.replication.records.devices import alone
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 
 @dataclass

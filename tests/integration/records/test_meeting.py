@@ -59,7 +59,7 @@ async def test_offline_edits_merge_between_sqlite_postgresql_and_nats(postgres_u
             assert await device.things.unsynced() == set()
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_deleted_record_does_not_return_in_part(tmp_path):
     tablet_url, shown = str(tmp_path / "tablet.db"), Inspection("Mill")
     async with AsyncExitStack() as day:

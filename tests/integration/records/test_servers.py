@@ -20,13 +20,12 @@ from replication.spaces import Hub
 from tests import postgres
 from tests.asgi_server import ROOT
 from tests.integration.records.test_workers import MILL, declared
-from tests.integration.records.test_workers import anyio_backend as anyio_backend
 from tests.integration.records.test_workers import nodes as nodes
 from tests.integration.records.test_workers import things as things
 from tests.manual import programs_in
 from tests.unit.replication.records.devices import DictTable, Inspection, Visited, visit, visits_in
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 PAGE = "docs/programs/records-on-the-server.md"
 

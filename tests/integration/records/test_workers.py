@@ -16,14 +16,9 @@ from replication.asgi.connecting import CutOffError
 from replication.records import RecordExistsError, RecordNotFoundError
 from tests.unit.replication.records.devices import DUE, Inspection, Part
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 MILL = Inspection("Mühle", tags={"a"}, parts=[Part("valve", [1])], main=Part("pump", [2]), notes="loose")
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

@@ -16,12 +16,7 @@ from calliope import Source
 from calliope.web import feed, lifespan, mounted
 from tests.asgi_server import uvicorn
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

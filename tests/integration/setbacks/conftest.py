@@ -63,11 +63,6 @@ def replace_files(source, target):
     (target.folder / "postgresql.conf").write_text(settings + "fsync = off\n")
 
 
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
-
-
 @pytest.fixture(scope="session")
 def template():
     """The files of a PostgreSQL server that has never run."""

@@ -5,11 +5,6 @@ from tests.integration.domain.view_engines import DRIVERS, engine_for, new_datab
 from tests.integration.views.shop import Shop
 
 
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
-
-
 @pytest.fixture(params=["sqlite", *DRIVERS])
 def database(request, tmp_path):
     if request.param == "sqlite":

@@ -9,12 +9,7 @@ from anyio.abc import UNIXSocketStream
 
 from replication.asgi.channel import Channel
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def test_a_call_that_is_cancelled_as_the_other_worker_ends_causes_no_error_in_the_loop(monkeypatch):

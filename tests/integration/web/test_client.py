@@ -18,7 +18,7 @@ from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_i
 from tests.integration.web.node_clients import API, TOKEN, service
 from tests.older_project import ROOT, pip
 
-on_asyncio = pytest.mark.parametrize("anyio_backend", ["asyncio"])
+on_asyncio = pytest.mark.event_loops("asyncio")
 
 
 def play(folder: Path, story: str, url: str, token: str, other_url: str = "") -> None:

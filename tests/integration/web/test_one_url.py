@@ -15,7 +15,7 @@ from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
 from tests.postgres import new_schema
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 DOCS = Path(__file__).parents[3] / "docs"
 TABLE = "CREATE TABLE IF NOT EXISTS number (n INTEGER)"
@@ -24,11 +24,6 @@ TABLE = "CREATE TABLE IF NOT EXISTS number (n INTEGER)"
 @dataclass
 class Counted:
     n: int
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture(params=["sqlite", "postgres"])

@@ -19,7 +19,7 @@ from tests.nginx import nginx
 from tests.unit.replication.http_api.http_nodes import two_apis
 from tests.unit.replication.http_api.test_feeds import next_element
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 TOKEN = "unguessable-0123456789"
 
@@ -49,11 +49,6 @@ REQUESTS = [
     ("POST", "/ticket", 200, None),
     *((method, "/peers?address=oslo", 200, None) for method in ("POST", "DELETE")),
 ]
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 async def test_every_route_answers_as_the_document_says(monkeypatch):

@@ -20,14 +20,9 @@ from tests.asgi_server import WAITING_SECONDS, uvicorn
 from tests.nginx import nginx
 from tests.outboxes import until
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 APPLICATION = "tests.integration.web.echo_service:app"
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @contextmanager

@@ -46,12 +46,7 @@ from replication.asgi.connecting import CutOffError
 from replication.http_api.server import Access, Rights
 from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(autouse=True)

@@ -17,14 +17,9 @@ from calliope.personal import Personal
 from crdts import RGA, GCounter, GSet, LWWMap, LWWRegister, MVRegister, ORMap, ORSet, storable
 from replication import Node
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PAGE = "x" * 700_000
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 def doubled(kind=list, leaf: Any = "x" * 100):

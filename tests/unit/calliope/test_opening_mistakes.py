@@ -72,7 +72,7 @@ def test_the_main_objects_say_what_they_are():
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_the_parts_of_a_node_name_their_replica(tmp_path):
     async with Node.open("memory://", replica_id="till") as node, Records.open(node, tmp_path / "index") as records:
         assert repr(node.replicator) == "<Replicator of 'till'>"

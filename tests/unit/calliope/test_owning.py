@@ -87,11 +87,8 @@ async def test_a_cancelled_caller_stays_cancelled_though_its_block_was_cancelled
     assert scope.cancelled_caught
 
 
+@pytest.mark.event_loops("asyncio")
 class TestInAnotherTask:
-    @pytest.fixture
-    def anyio_backend(self):
-        return "asyncio"
-
     async def test_a_projection_is_left(self):
         async with Journal.open("memory://") as journal:
             projection = Projection("paid", journal, InMemory(list))

@@ -8,7 +8,7 @@ import pytest
 from calliope import Journal, UntypedEvent
 from calliope.stores.sqlite.search import blocks, seeking
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SELECTIONS = [
     {"prefix": "rare-"},

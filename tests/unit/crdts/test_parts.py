@@ -168,7 +168,7 @@ def test_a_part_can_be_cloned(clone):
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 class TestOnANode:
     async def test_a_cursor_needs_submitted_characters(self):
         async with Node.open("memory://", replica_id="a") as node:

@@ -16,14 +16,9 @@ from calliope.inspection.followers import followers_of
 from calliope.inspection.processes import waiting_processes
 from tests.unit.domain.test_inspection import MORNING, Ordered, Overdue, Remind, persist
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 DEADLINE = DeadlineSet("id", "payment", MORNING, Carried("Overdue", 1, {"order": "1"}))
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

@@ -47,7 +47,7 @@ async def test_a_handler_that_is_always_refused_stays_in_the_log(caplog, cause, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_lot_that_takes_too_long_as_a_whole_is_divided(tmp_path):
     sizes = Counter()
     async with Journal.open("memory://") as journal, SqlView(tmp_path / "v.db", "CREATE TABLE t (n)") as view:

@@ -31,7 +31,7 @@ from calliope.domain.receptors.events import ReceptorRejected
 from calliope.limits import PAYLOAD_BYTES_MAX
 from tests.unit.domain.scheduling import START, World
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 HANGING_SECONDS = 120
 

@@ -230,7 +230,7 @@ async def test_a_view_shows_a_newer_version_and_heals_when_the_code_knows_it(two
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_running_view_on_sqlite_shows_a_new_type_and_heals_after_the_upgrade(two, tmp_path):
     journal = two[0]
 

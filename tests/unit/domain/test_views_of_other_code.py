@@ -47,7 +47,7 @@ async def test_a_view_is_rebuilt_once_after_code_without_unknown_events_has_writ
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("waits", [True, False])
 @pytest.mark.parametrize("older", [(Noted,), (Noted, UnknownEvent)])
 async def test_a_running_worker_takes_back_a_view_that_older_code_has_rebuilt(

@@ -427,7 +427,7 @@ async def test_streams_work_under_a_task_factory_that_starts_tasks_at_once(
     assert (live.opened, live.closed) == (2, 2)
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("turns", range(24))
 async def test_a_native_cancellation_while_closing_still_closes_everything(turns: int) -> None:
     first, second = Probe([0, 1], stalls=True), Probe((), stalls=True)

@@ -14,7 +14,7 @@ from replication.http_api.server import serving
 from tests.unit.personal.people import ADA, GRACE, Happened, Registered, addresses_in, opened
 from tests.unit.personal.replicas import PATIENCE, agree, emails, people
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"]), pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio"), pytest.mark.slow]
 
 BOTH = [Registered("ada", ADA), Registered("grace", GRACE)]
 

@@ -13,7 +13,7 @@ from replication.transports.memory import MemoryConnection
 from tests.unit.personal.people import ADA, GRACE, Happened, MessageSent, Registered, files_with
 from tests.unit.personal.replicas import agree, can_be_recovered, emails, has_forgotten, people, secret_of
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 BOTH = [Registered("ada", ADA), Registered("grace", GRACE)]
 

@@ -164,7 +164,7 @@ def killed_while_forgetting(folder: Path, count: int) -> set[int]:
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("count", range(5, 8))
 @pytest.mark.slow
 async def test_forgotten_people_stay_forgotten_wherever_the_process_is_killed(count, tmp_path):

@@ -19,7 +19,7 @@ from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered
 from tests.unit.personal.replicas import PATIENCE, agree, emails, envelopes, people
 from tests.unit.personal.test_personal_domain import WELCOMING, Reminded, Welcome
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 BOTH = [Registered("ada", ADA), Registered("grace", GRACE)]
 

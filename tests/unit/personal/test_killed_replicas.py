@@ -10,7 +10,7 @@ import pytest
 from tests.unit.personal.people import ADA, GRACE, Happened, Registered
 from tests.unit.personal.replicas import agree, can_be_recovered, emails, people, secret_of
 
-pytestmark = [pytest.mark.soak, pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.soak, pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PROGRAM = """
 import asyncio, os, signal, sys

@@ -11,12 +11,7 @@ from replication.transports.memory import MemoryNetwork
 from tests.unit.personal.people import ADA, Registered
 from tests.unit.personal.replicas import PATIENCE, Cluster, emails, people
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.mark.parametrize("is_plain_copy", [False, True])

@@ -29,7 +29,7 @@ from calliope.streams.snapshots import UnreadableSnapshotWarning
 from tests.unit.personal.people import ADA, Moved, Registered
 from tests.unit.retention.test_followers_after_removal import stored
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @dataclass(frozen=True)

@@ -66,7 +66,7 @@ async def test_a_view_without_personal_data_is_left_alone(tmp_path):
         assert made == [1]
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.slow
 async def test_tables_are_built_anew_by_the_next_run_and_leave_no_trace(tmp_path):
     async with opened(tmp_path) as journal:
@@ -83,7 +83,7 @@ async def test_tables_are_built_anew_by_the_next_run_and_leave_no_trace(tmp_path
         assert [number for number in range(299) if files_with(f"no{number}.{ADA}", tmp_path)] == []
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.slow
 async def test_a_running_projection_builds_its_tables_anew_at_once(tmp_path):
     async with opened(tmp_path) as journal, opened(tmp_path) as other, SqlView(tmp_path / "view.db", TABLE) as view:
@@ -265,7 +265,7 @@ async def test_an_erasure_that_comes_after_later_events_is_logged(tmp_path, capl
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_verify_returns_no_rows_of_a_forgotten_person(tmp_path):
     async with opened(tmp_path) as journal, SqlView(tmp_path / "view.db", TABLE) as view:
         await journal.event_stream("people", Registered).persist(Registered("ada", ADA))

@@ -39,7 +39,7 @@ from tests.unit.personal.replicas import PATIENCE, agree, emails, people
 
 pytestmark = pytest.mark.anyio
 
-on_asyncio = pytest.mark.parametrize("anyio_backend", ["asyncio"])
+on_asyncio = pytest.mark.event_loops("asyncio")
 
 BOTH = [Registered("ada", ADA), Registered("grace", GRACE)]
 

@@ -11,7 +11,7 @@ from calliope.domain.sql_view import SqlView
 from calliope.inspection import give_up_view, remains_of, unfinished_views
 from tests.unit.personal.people import ADA, GRACE, Happened, Registered, addresses_in, files_with, opened
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 BOTH = [Registered("ada", ADA), Registered("grace", GRACE)]
 TABLE = "CREATE TABLE IF NOT EXISTS t (id, email)"

@@ -18,7 +18,7 @@ from tests.unit.personal.people import ADA, GRACE, Registered
 from tests.unit.personal.replicas import agree, has_forgotten
 from tests.unit.retention.snapshots import snapshots_in
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def register(node, *emails: str) -> None:

@@ -10,7 +10,7 @@ from tests.unit.personal.people import ADA, Moved, Registered
 from tests.unit.personal.test_personal_domain import Welcome
 from tests.unit.retention.test_followers_after_removal import stored
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

@@ -63,7 +63,7 @@ def test_the_length_of_a_partly_received_message_is_known():
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_receiver_waits_for_memory_until_there_is_enough_or_its_connection_has_ended():
     room = Room(10)
     assert await room.take(7, lambda: False)

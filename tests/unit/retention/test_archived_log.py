@@ -14,7 +14,7 @@ from crdts import VersionVector
 from tests.unit.retention.journals import Site, read
 from tests.unit.retention.replicas import entries_in, log_of
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(autouse=True)

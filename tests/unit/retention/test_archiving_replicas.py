@@ -28,7 +28,7 @@ from tests.unit.retention.journals import read, write
 from tests.unit.retention.replicas import PATIENCE, Cluster, Said, agree, chat, chats, entries_in, heard, say
 from tests.unit.retention.snapshots import chats_of
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 on_each_store = pytest.mark.parametrize("url", ["memory", "sqlite", "postgres", "nats"], indirect=True)
 

@@ -150,7 +150,7 @@ async def test_a_stream_that_continues_after_half_of_its_deletion_is_an_error(si
         await read(bare)
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.slow
 async def test_the_next_start_completes_work_that_ended_at_any_write():
     rules = [

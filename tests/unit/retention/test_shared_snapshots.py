@@ -20,7 +20,7 @@ from tests.unit.retention.journals import DAY
 from tests.unit.retention.replicas import CHAT, Said
 from tests.unit.retention.snapshots import chats_of, replicas_named, snapshots_in
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from calliope.domain import Decider, Repository
 from calliope.errors import EventsRemovedError
 from tests.unit.retention.snapshots import Replica, replicas_named
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @dataclass(frozen=True)

@@ -14,12 +14,7 @@ from replication import Node, SyncStatus
 from replication.spaces import Hub
 from tests.ports import reserved_port
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

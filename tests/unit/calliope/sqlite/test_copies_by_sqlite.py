@@ -13,7 +13,7 @@ from calliope.stores.sqlite.files.page import PAGE_BYTES, is_sealed
 from calliope.verification import verify_journal
 from tests.other_program import other_program
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LITESTREAM = """
 CREATE TABLE IF NOT EXISTS _litestream_seq (id INTEGER PRIMARY KEY, seq INTEGER);

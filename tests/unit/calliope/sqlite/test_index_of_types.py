@@ -32,7 +32,7 @@ from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute
 from tests.unit.calliope.sqlite.test_removing_from_files import format_of, opened
 from tests.unit.calliope.sqlite.test_searching_files import positions
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SAMPLE = Path(__file__).parents[3] / "data" / "stored" / "type-index-1.db.gz"
 WITHOUT_INDEX = "DELETE FROM event_block WHERE block < 0"

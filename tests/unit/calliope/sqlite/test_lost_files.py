@@ -23,14 +23,10 @@ from calliope.stores.sqlite import SqliteStore
 pytestmark = [
     pytest.mark.anyio,
     pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open"),
+    pytest.mark.event_loops("asyncio"),
 ]
 
 EVENT = UntypedEvent("t", "x" * 500)
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 @pytest.fixture

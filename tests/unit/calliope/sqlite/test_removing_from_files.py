@@ -22,7 +22,7 @@ from tests.other_program import other_program
 from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute, flip
 from tests.unit.calliope.sqlite.test_copies_by_sqlite import COPYING, LITESTREAM
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LEFT = Selection(skip_removed=True)
 

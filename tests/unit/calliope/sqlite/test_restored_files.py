@@ -22,14 +22,10 @@ from tests.unit.calliope.sqlite.test_lost_files import copy_with_backup_api, cou
 pytestmark = [
     pytest.mark.anyio,
     pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open"),
+    pytest.mark.event_loops("asyncio"),
 ]
 
 REFUSAL = r"a\.db was replaced or restored .* Restart"
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from calliope.testing.search_contract import backwards
 from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute
 from tests.unit.calliope.sqlite.test_removing_from_files import format_of, opened, write
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 BLOCK = 16
 RARE_TYPE = Selection(types=frozenset({"Rare"}))

@@ -197,7 +197,7 @@ async def test_calls_that_wait_for_room_fail_when_the_lane_closes(monkeypatch: p
     assert refused == [2]
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_lane_closes_even_if_the_closing_task_is_cancelled() -> None:
     """The cancellation of an asyncio task ignores AnyIO's shields."""
     disk = Disk(open_gate=False)
@@ -308,7 +308,7 @@ class Database:
                 tasks.start_soon(call, number)
 
 
-EXACT = pytest.mark.parametrize("anyio_backend", ["asyncio"])
+EXACT = pytest.mark.event_loops("asyncio")
 """For tests in which all woken callers must ask again in the same turn; trio runs tasks in any order."""
 
 

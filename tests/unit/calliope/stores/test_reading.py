@@ -173,7 +173,7 @@ async def test_a_closed_inlet_hands_out_nothing(anyio_backend):
     assert await inlet.pull(3) == []
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.slow
 async def test_a_long_stream_is_read_in_bounded_memory(tmp_path, anyio_backend):
     """200,000 events have 20 MB of payloads, but only a few pages of a thousand are in memory at once."""

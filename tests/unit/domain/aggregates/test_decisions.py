@@ -19,7 +19,7 @@ def decisions_in(journal: Journal, decider=SUBSCRIBE, **options) -> Decisions:
     return Decisions(journal, decider, Subscribed, reads=reads, stream=lambda command: command.course, **options)
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_the_example_keeps_both_rules(capsys, anyio_backend):
     await main()
     taken = [line.split(" takes ") for line in capsys.readouterr().out.splitlines() if " takes " in line]

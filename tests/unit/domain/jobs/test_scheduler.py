@@ -178,7 +178,7 @@ async def test_a_function_that_is_not_async_runs_once(world: World) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_run_that_awaits_something_cancelled_has_failed(world: World) -> None:
     async def work(run: JobRun) -> None:
         world.runs.append(run)

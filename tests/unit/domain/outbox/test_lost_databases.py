@@ -28,14 +28,10 @@ from tests.outboxes import Placed
 pytestmark = [
     pytest.mark.anyio,
     pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open"),
+    pytest.mark.event_loops("asyncio"),
 ]
 
 TABLE = "CREATE TABLE IF NOT EXISTS t (n)"
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 def database_with(path: Path, number: int, mode: str = "DELETE") -> Path:

@@ -214,7 +214,7 @@ async def test_a_destination_that_alone_does_not_answer_holds_up_no_other_comman
     assert len(await ParkedEvents(journal).all()) == 1
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_delivery_that_awaits_something_cancelled_is_tried_again(journal: Journal) -> None:
     """This error looks as if the receptor itself were cancelled; it would then stop without a message."""
     office = Office()

@@ -128,7 +128,7 @@ async def test_a_command_that_is_parked_after_a_takeover_stays_listed_when_its_e
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("seed", range(scaled(20)))
 async def test_four_workers_with_slow_commands_and_kills_keep_the_guarantees(seed, caplog):
     chance, events = Random(seed), Counter[str]()

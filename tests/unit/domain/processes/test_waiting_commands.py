@@ -208,7 +208,7 @@ async def test_a_backlog_that_fills_the_window_is_no_stall(customers, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize(("endpoints", "events"), [(1, 300), (70, 1)])
 async def test_the_manuals_recipe_gets_past_dead_endpoints_and_loses_nothing(customers, endpoints, events):
     dead = customers.fail(ConnectionRefusedError(), endpoints) * events

@@ -53,7 +53,7 @@ async def test_a_handler_that_fails_is_tried_again_after_growing_pauses(journal)
     assert handler.calls == {1: 1, 2: 4, 3: 1}
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_handler_that_awaits_something_cancelled_has_failed(journal):
     """This error looks as if the projection itself were cancelled, which would end the program."""
 

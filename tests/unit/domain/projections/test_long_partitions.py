@@ -25,7 +25,7 @@ from calliope.domain.sql_view import SqlView
 from tests.unit.calliope.replicas import opened_journals, send
 from tests.unit.domain.projections.test_replays import Noted
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 SIDE = 30
 """The number of events that each side writes to a stream."""

@@ -15,17 +15,11 @@ from replication.http_api import access, protocol, server
 from replication.http_api.server import checked_place, serving
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, api, node_of
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PATIENCE_SECONDS = 20.0
 
 TOKEN = "ünguessable-" + "k" * 16
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 async def status(api, path="/members", **headers):

@@ -16,18 +16,13 @@ from tests.unit.domain.test_inspection import MORNING, Ordered, Paid, persist
 from tests.unit.domain.test_inspection_of_running_programs import DEADLINE, record
 from tests.unit.replication.http_api.test_web_page import TOKEN, page_of
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 RECEIVED = steps.EventReceived("cause", 0, Carried("Ordered", 1, {}))
 DECIDED = steps.CommandDecided("command", "order-1", Carried("Remind", 1, {}))
 COMPLETED = steps.ProcessCompleted()
 
 PAY = "calliope:process:pay:"
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

@@ -7,15 +7,9 @@ from replication.commands.status import _member_cells
 from tests.unit.replication.http_api.http_nodes import two_apis
 from tests.unit.replication.http_api.test_cluster import samples
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 DAY = 86_400
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 @pytest.mark.slow

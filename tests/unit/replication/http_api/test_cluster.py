@@ -9,15 +9,9 @@ from calliope import CorruptJournalError
 from replication.http_api.cluster.metrics import CONTENT_TYPE
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, api, api_of, node_of, two_apis
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SAMPLE = re.compile(r'^([a-z_]+)(\{(?:[a-z_]+="(?:[^"\\\n]|\\[\\"n])*",?)+\})? (-?[0-9.]+)$')
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 async def samples(api):

@@ -19,15 +19,9 @@ from replication.http_api.server import Access, Rights, Token, serving
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.keys.replicators import written
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PATIENCE_SECONDS = 20.0
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 async def say(api, text, stream="room"):

@@ -9,13 +9,7 @@ from yarl import URL
 from crdts import ORSet
 from tests.unit.replication.http_api.http_nodes import api, two_apis
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 DAY, PRICE = {"typed_value": ["date", "2026-03-02"]}, {"typed_value": ["decimal", "1.50"]}

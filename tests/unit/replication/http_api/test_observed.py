@@ -10,13 +10,7 @@ from replication.http_api.keys.observed import OBSERVED_MAX, ObservedValues
 from replication.keys.expiry_times import EXPIRY
 from tests.unit.replication.http_api.http_nodes import api, two_apis
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def seen(api, key):

@@ -7,13 +7,7 @@ import pytest
 from crdts import LWWRegister, ORMap, Text
 from tests.unit.replication.http_api.http_nodes import api, two_apis
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def next_changes(response):

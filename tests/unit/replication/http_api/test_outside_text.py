@@ -9,12 +9,7 @@ from replication.keys.states.old_forgetting import NOTICE
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.http_api.test_web_page import page_of
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def test_the_page_serves_only_its_own_files(tmp_path):

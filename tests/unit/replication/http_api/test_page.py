@@ -9,18 +9,12 @@ import pytest
 
 from tests.unit.replication.http_api.http_nodes import two_apis
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PAGE = (Path(__file__).parents[4] / "docs" / "replicas" / "http-api.md").read_text()
 SECTION = PAGE[: PAGE.index("## Access")]
 COMMANDS = re.findall(r"^\$ (curl .*)\n(\{.*\}\n)?", SECTION, re.MULTILINE)
 VERSION = re.compile(r"\d+@[a-z]+~[0-9a-f]+")
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 @pytest.mark.slow

@@ -6,15 +6,9 @@ import pytest
 
 from tests.unit.replication.http_api.http_nodes import api, two_apis
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 INCREMENT = {"type": "GCounter", "method": "increment"}
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 async def etag(api, path="/keys/k"):

@@ -24,7 +24,7 @@ from replication.http_api.server import Access, RefusedRequestError, Rights, Tok
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.http_api.test_feeds import PATIENCE_SECONDS, feed, next_element, next_line
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 RIGHTS = {
     "manager": Rights("manage"),
@@ -38,11 +38,6 @@ TOKENS = {name: Token(f"{name}-0123456789abcdef".encode(), rights) for name, rig
 APP = "https://app.example.org"
 
 OPEN_ROUTES = {"/client.js", "/health", "/ready", "/ui", "/ui/", "/ui/files/{name}"}
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 def bearer(name):

@@ -6,15 +6,9 @@ from calliope import UntypedEvent
 from replication.http_api.pages import PAGE_BYTES_MAX
 from tests.unit.replication.http_api.http_nodes import api, two_apis
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SAID = {"type": "Said", "data": {"text": "hello"}}
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 async def texts(api, path="/streams/room/events", **parameters):

@@ -6,13 +6,7 @@ from crdts import RichText, Text, Tree
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.http_api.test_other_languages import next_changes
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def formatted(method, *arguments):

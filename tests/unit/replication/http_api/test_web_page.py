@@ -15,14 +15,9 @@ from replication.http_api.page.settings import PageSettings
 from replication.http_api.server import serving_journal
 from tests.unit.domain.test_inspection import Ordered, Paid
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 TOKEN = b"unguessable-0123456789"
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 class Page:

@@ -16,12 +16,7 @@ from replication.keys.states.key_state import KeyState
 from tests.property.forgetting_stories import Replica
 from tests.unit.replication.keys.replicators import EVERYTHING, send
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

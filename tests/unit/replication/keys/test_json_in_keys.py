@@ -123,7 +123,7 @@ async def test_changes_that_do_not_fit_one_operation_are_refused_but_a_large_doc
         assert (await a.replicator.get("doc", Json)).value == wanted
 
 
-@pytest.mark.parametrize("anyio_backend", ["asyncio"])
+@pytest.mark.event_loops("asyncio")
 async def test_a_document_is_saved_over_http_with_an_earlier_value_and_the_keys_of_texts():
     async with api() as berlin:
         await berlin.do("doc", "Json", "set", START, None, ["notes"])

@@ -9,14 +9,9 @@ import pytest
 from crdts import LWWMap, ORMap, Text
 from replication import Node
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 SMALL, LARGE = 20, 1_000
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 async def fewest_calls(step):

@@ -11,12 +11,7 @@ from replication.keys.writes.sweeping import DELAY_SECONDS, ROUND_BYTES
 from replication.keys.writes.tidying import ROUND_SECONDS
 from tests.unit.replication.keys.replicators import new_store, running
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def log_out(sessions):

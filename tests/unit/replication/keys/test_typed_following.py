@@ -5,7 +5,7 @@ import pytest
 from crdts import GCounter, ORList, ORMap, ORSet, PNCounter, Text, Tree
 from replication import EndOfPresent, KeyTypeError, Node
 
-on_asyncio = pytest.mark.parametrize("anyio_backend", ["asyncio"])
+on_asyncio = pytest.mark.event_loops("asyncio")
 
 
 @pytest.mark.anyio

@@ -19,12 +19,7 @@ from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
 from tests.unit.replication.keys.replicators import EVERYTHING, names, new_store, running, send, value_of, written
 from tests.unit.replication.keys.test_expiring import Wall
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture(autouse=True)

@@ -26,15 +26,10 @@ from tests.unit.replication.keys.replicators import (
     value_of,
 )
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 KEPT_BYTES = 2 * STRETCH_BYTES
 NOTE_BYTES = STRETCH_BYTES // 2
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 def log_in_and_out(sessions, number):

@@ -10,14 +10,9 @@ from crdts import ORSet
 from replication import Node, WrongClusterError
 from replication.transports.memory import MemoryNetwork
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 SAMPLE = Path(__file__).parents[3] / "data" / "stored" / "cluster-fact-1.json"
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 def member(network: MemoryNetwork, place: Path | str, name: str, cluster: str, **more) -> Node:

@@ -21,13 +21,9 @@ from replication.node import Node
 from replication.restarts.node_lock import held
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, api_of, node_of
 
+pytestmark = pytest.mark.event_loops("asyncio")
+
 TOKEN = b"unguessable-token"
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
 
 
 def run(*arguments: str) -> Result:

@@ -25,16 +25,11 @@ from replication.engine.greeting import Greeting
 from replication.errors import ConnectionLostError, MalformedMessageError
 from replication.transports.memory import MemoryConnection, MemoryNetwork
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PIECE = Piece(1, 0, b"abc" * 1000)
 PACKED = zlib.compress(wire.encode(PIECE))
 NOTE = "milk, tea and bread. " * 500
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 class Sender:

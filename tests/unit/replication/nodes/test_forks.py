@@ -18,16 +18,10 @@ from replication.http_api.server import serving
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.nodes.test_restored import Noted
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LONG = 60.0
 """Seconds that only end what hangs."""
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return one event loop; other tests run nodes on the other one."""
-    return "asyncio"
 
 
 @pytest.fixture

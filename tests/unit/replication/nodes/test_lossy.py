@@ -17,16 +17,10 @@ from replication.engine.greeting import is_greeting
 from replication.transports.memory import MemoryConnection, MemoryNetwork
 from tests.integration.nodes.replicas_on_servers import Written, replica_store_of
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 NEVER = 3600.0
 SETTINGS = Settings(ordered=False, gossip_interval_seconds=NEVER, resend_after_seconds=NEVER, batch_bytes=1)
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return one event loop; other tests run nodes on the other one."""
-    return "asyncio"
 
 
 @pytest.fixture

@@ -11,12 +11,7 @@ from replication import Node, QuorumTimeoutError
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.http_api.http_nodes import api_of, node_of
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def till_of(network: MemoryNetwork, path: Path) -> Node:

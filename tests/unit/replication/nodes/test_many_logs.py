@@ -17,18 +17,12 @@ from replication.restarts import log_count
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.core.replicas import Replica
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LONG = 60.0
 """Seconds that only end what hangs."""
 
 ENDED = VersionVector({f"device~{number:x}": 1 for number in range(LARGE)})
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return one event loop; other tests run nodes on the other one."""
-    return "asyncio"
 
 
 @pytest.fixture

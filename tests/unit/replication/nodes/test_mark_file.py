@@ -16,16 +16,10 @@ from tests.marks import reboot
 from tests.other_program import other_program
 from tests.unit.replication.nodes.test_restored import copied, walk_on
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LONG = 60.0
 """Seconds that only end what hangs."""
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return one event loop; other tests run nodes on the other one."""
-    return "asyncio"
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from replication.core.settings import Settings
 from replication.keys.log_stretches import LOG_KEPT_BYTES
 from replication.transports.memory import MemoryNetwork
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LARGE = 500_000
 """Bytes of a large element; a few of them are more than the log keeps."""
@@ -21,12 +21,6 @@ QUICK = Settings(gossip_interval_seconds=0.02)
 
 LONG = 60.0
 """A timeout in seconds that only ends a test that hangs."""
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return one event loop; other tests run nodes on the other one."""
-    return "asyncio"
 
 
 def node_on(network, url, replica_id, *peers):

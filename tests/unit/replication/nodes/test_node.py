@@ -15,13 +15,7 @@ from replication.engine import outbox
 from replication.transports import memory
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, node_of
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.mark.slow

@@ -15,13 +15,7 @@ from replication.transports.memory import MemoryNetwork
 from tests.marks import lose_all_marks, reboot
 from tests.other_program import other_program
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return one event loop; other tests run nodes on the other one."""
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def walk(watch: Path, steps: int) -> str:

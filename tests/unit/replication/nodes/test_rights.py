@@ -13,16 +13,10 @@ from replication.transports.memory import MemoryNetwork
 from tests.marks import lose_all_marks
 from tests.unit.replication.nodes.test_restored import copied
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LONG = 60.0
 """Seconds that only end what hangs."""
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return one event loop; other tests run nodes on the other one."""
-    return "asyncio"
 
 
 @pytest.fixture

@@ -7,13 +7,7 @@ from crdts import LWWMap, ORMap, PNCounter, Text
 from replication import Node, Settings
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, node_of
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that nodes run on."""
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def log_in_and_out(sessions):

@@ -14,12 +14,7 @@ from replication.engine.twins import REPORTED_SECONDS, Twins
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.http_api.http_nodes import api_of
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 class Wires:

@@ -19,7 +19,7 @@ from replication.records.inspection.comparison import compared_keys
 from replication.transports.memory import MemoryNetwork
 
 pytestmark = [pytest.mark.slow]
-on_asyncio = pytest.mark.parametrize("anyio_backend", ["asyncio"])
+on_asyncio = pytest.mark.event_loops("asyncio")
 
 
 class LastArrival(Crdt, type_name="tests.LastArrival"):

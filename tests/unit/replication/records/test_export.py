@@ -15,7 +15,7 @@ from replication.records import StoredAs
 from tests.unit.replication.records.devices import Inspection, Part, key_of
 from tests.unit.replication.records.test_inspection import command
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 
 async def export(folder, *options):

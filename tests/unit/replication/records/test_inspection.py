@@ -25,7 +25,7 @@ from replication.records.inspection.counts import count_keys
 from replication.records.inspection.journal_keys import found_keys
 from tests.unit.replication.records.devices import Inspection, Part, alone, key_of
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def add(node, *keys):

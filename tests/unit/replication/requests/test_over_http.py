@@ -8,12 +8,7 @@ from crdts import LWWMap
 from replication.keys.expiry_times import register_of
 from tests.unit.replication.http_api.http_nodes import api
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 INCREMENT = {"type": "GCounter", "method": "increment", "arguments": [1]}

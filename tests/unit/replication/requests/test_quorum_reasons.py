@@ -10,14 +10,9 @@ from replication import HandoverError, Node, QuorumTimeoutError
 from replication.spaces import Hub
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, api, node_of
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 LONG = 60
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
 
 
 async def write(node, replicas, timeout=LONG):

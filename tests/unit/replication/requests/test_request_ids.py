@@ -31,12 +31,7 @@ from tests.unit.replication.keys.replicators import (
     value_of,
 )
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def count(replica, request_id, key="visits", **options):

@@ -6,12 +6,7 @@ from crdts import DWFlag, LWWMap, ORMap, RWSet
 from replication.core.settings import GARBAGE_BYTES
 from tests.unit.replication.keys.replicators import new_store, running
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def removals_left(live_count, removed_count):

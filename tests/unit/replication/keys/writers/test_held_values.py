@@ -6,12 +6,7 @@ from crdts import RGA, ORList, ORMap, Text
 from tests.unit.replication.keys.replicators import send
 from tests.unit.replication.keys.test_forgetting_faults import cluster, settle
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def in_list(items, change):

@@ -9,7 +9,7 @@ from crdts import LWWMap
 from tests.unit.replication.keys.replicators import send
 from tests.unit.replication.keys.test_forgetting_faults import cluster, settle
 
-pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("anyio_backend", ["asyncio"])]
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.mark.parametrize("is_cached", [True, False])

@@ -11,12 +11,7 @@ from replication.keys.states.old_forgetting import NOTICE, LateWriters
 from tests.unit.replication.keys.replicators import FaultyStore, send
 from tests.unit.replication.keys.test_forgetting_faults import add, cluster, export, settle, take, value
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def restart(replica):

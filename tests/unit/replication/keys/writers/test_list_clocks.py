@@ -9,12 +9,7 @@ from tests.unit.replication.keys.replicators import send
 from tests.unit.replication.keys.test_forgetting_faults import cluster, settle
 from tests.unit.replication.keys.writers.test_late_writers import forget
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def in_text(index, text):

@@ -10,12 +10,7 @@ from replication.keys.states.typed_state import TypedState
 from tests.unit.replication.keys.replicators import send
 from tests.unit.replication.keys.test_forgetting_faults import add, cluster, export, settle, take, value
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def reboot(replica):

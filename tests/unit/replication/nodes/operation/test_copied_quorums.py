@@ -17,16 +17,11 @@ from replication.transports.memory import MemoryNetwork
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import add, in_virtual_time
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 PATIENCE = 60
 DOUBT = "a read at a majority relies on replica b, which runs on copied files"
 SAMPLE = Path(__file__).parents[4] / "data" / "stored" / "doubts-1.json"
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @asynccontextmanager

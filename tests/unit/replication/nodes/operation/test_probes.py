@@ -12,16 +12,11 @@ from replication.commands.application import application
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.http_api.http_nodes import api, api_of
 
-pytestmark = pytest.mark.anyio
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 QUICK = Settings(
     gossip_interval_seconds=0.02, suspect_after_seconds=0.2, dead_after_seconds=0.3, report_silent_after_seconds=0.3
 )
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 @pytest.fixture

@@ -8,12 +8,7 @@ from crdts import GCounter
 from replication import Node
 from tests.unit.replication.http_api.http_nodes import api_of, two_apis
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 
 async def test_a_removed_replica_removes_no_member():

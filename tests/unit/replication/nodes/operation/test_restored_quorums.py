@@ -11,15 +11,10 @@ from crdts import ORSet
 from replication import Node, QuorumTimeoutError
 from replication.transports.memory import MemoryNetwork
 
-pytestmark = [pytest.mark.anyio, pytest.mark.slow]
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 PATIENCE = 60
 SAMPLE = Path(__file__).parents[4] / "data" / "stored" / "recovery-1.json"
-
-
-@pytest.fixture
-def anyio_backend():
-    return "asyncio"
 
 
 async def test_no_peer_has_to_know_of_the_loss(tmp_path):

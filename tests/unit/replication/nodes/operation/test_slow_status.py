@@ -8,13 +8,7 @@ from replication.core.exchange.transfers import Transfers
 from tests.unit.replication.http_api.http_nodes import two_apis
 from tests.unit.replication.nodes.operation.test_probes import status_of
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    """Return the event loop that aiohttp runs on."""
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 async def test_the_status_names_a_slow_link_and_what_is_left(monkeypatch):

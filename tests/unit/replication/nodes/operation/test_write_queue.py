@@ -7,12 +7,7 @@ import pytest
 from replication.engine import write_queue
 from replication.engine.write_queue import TURNS, WriteQueue
 
-pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 @pytest.fixture

@@ -7,11 +7,12 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+
+from tests.waiting import block_until
 
 WAITING_SECONDS = 120.0
 
@@ -34,11 +35,10 @@ class Server:
         return [int(pid) for pid in re.findall(r"Started server process \[(\d+)\]", self.log)]
 
     def wait_until(self, condition: Callable[[], object]) -> None:
-        deadline = time.monotonic() + WAITING_SECONDS
-        while not condition():
-            assert self.process.poll() is None or condition(), self.log
-            assert time.monotonic() < deadline, self.log
-            time.sleep(0.02)
+        """Wait for a condition. Show the log if the server ends first, or if time runs out."""
+        with suppress(TimeoutError):
+            block_until(lambda: condition() or self.process.poll() is not None)
+        assert condition(), self.log
 
     def stop(self) -> None:
         """Send SIGTERM, and wait until the server has ended. It has no time limit for open responses."""

@@ -13,7 +13,6 @@ import socket
 import subprocess
 import sysconfig
 import tempfile
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -26,6 +25,7 @@ from typing import Any
 from calliope import Journal
 from calliope.stores.nats import NatsStore
 from tests.switchboard import Switchboard, switchboard
+from tests.waiting import block_until
 
 PATIENCE_SECONDS = 120.0
 """How long a server may take to start before it counts as stuck."""
@@ -337,13 +337,17 @@ def _started(stack: ExitStack, prepare: Callable[[Path], list[OwnServer]]) -> li
 
 
 def _wait_until(reached: Callable[[], bool], otherwise: str, *servers: OwnServer) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not reached():
+    def is_reached() -> bool:
+        if reached():
+            return True
         for server in servers:
             server.check_that_it_runs()
-        if time.monotonic() > deadline:
-            raise RuntimeError(f"{otherwise}: {' '.join(server.log() for server in servers)}")
-        time.sleep(_POLL_SECONDS)
+        return False
+
+    try:
+        block_until(is_reached, seconds=PATIENCE_SECONDS, pause=_POLL_SECONDS)
+    except TimeoutError as error:
+        raise RuntimeError(f"{otherwise}: {' '.join(server.log() for server in servers)}") from error
 
 
 def _jetstream(folder: Path, lines: str | None) -> str:

@@ -1,13 +1,10 @@
 """An application with an outbox in a SQLite file."""
 
 import sqlite3
-from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any
-
-import anyio
 
 from calliope import Journal, event
 from calliope.domain import Outbox, Relay
@@ -62,9 +59,3 @@ async def in_journal(journal: Journal, after: int = 0) -> list[int]:
     """Return the numbers of all streams, in the order of the journal."""
     records = await journal.records(types=Placed, event_type=Placed, after=after, skip_removed=True).run_collect()
     return [each.data.number for each in records]
-
-
-async def until(is_reached: Callable[[], Awaitable[object] | object]) -> None:
-    with anyio.fail_after(120):
-        while not (await found if isinstance(found := is_reached(), Awaitable) else found):  # noqa: ASYNC110
-            await anyio.sleep(0.01)

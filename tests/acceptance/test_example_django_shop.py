@@ -14,7 +14,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import JournalOffsets
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

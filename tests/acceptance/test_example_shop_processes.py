@@ -47,7 +47,7 @@ class PersistentClient(ShopClient):
             except ClientConnectionError:
                 await anyio.sleep(PAUSE_SECONDS)
 
-    async def until(self, part: str, order: str, status: str) -> dict[str, str]:
+    async def until_status(self, part: str, order: str, status: str) -> dict[str, str]:
         """Query a view until it shows a status."""
         with anyio.fail_after(HUNG_SECONDS):
             while True:
@@ -69,12 +69,12 @@ async def test_one_command_runs_the_whole_shop(tmp_path, session):
     with shop_processes(tmp_path, pay_within=3600) as shop:
         client = PersistentClient(session, shop.addresses)
         order = await client.confirmed(("lamp", "19.90", 3), ("chair", "49.50", 2))
-        assert (await client.until("invoicing", order, "open"))["amount"] == "158.70"
+        assert (await client.until_status("invoicing", order, "open"))["amount"] == "158.70"
         await client.done("invoicing", order, "receive-payment", amount="158.70")
-        await client.until("shipping", order, "created")
+        await client.until_status("shipping", order, "created")
         await client.done("shipping", order, "deliver-shipment")
-        await client.until("headquarters", order, "completed")
-        await client.until("sales", order, "closed")
+        await client.until_status("headquarters", order, "completed")
+        await client.until_status("sales", order, "closed")
     await check(tmp_path, {"completed": 1})
 
 
@@ -95,8 +95,8 @@ async def test_a_deadline_that_passes_while_all_parts_are_down_takes_effect_afte
         shop.process.kill()
     with shop_processes(tmp_path, pay_within=0.5) as shop:
         client = PersistentClient(session, shop.addresses)
-        await client.until("headquarters", unpaid, "cancelled")
-        await client.until("sales", unpaid, "cancelled")
+        await client.until_status("headquarters", unpaid, "cancelled")
+        await client.until_status("sales", unpaid, "cancelled")
         paid = await client.done("invoicing", unpaid, "receive-payment", amount="59.70")
         invoice = (await client.ask("invoicing", unpaid, paid)).content
         assert (invoice["status"], invoice["received"], invoice["refunded"]) == ("cancelled", "59.70", "59.70")
@@ -129,14 +129,14 @@ async def buy_while_killed(client: PersistentClient, kill: Callable[[], None]) -
             tasks.start_soon(anyio.to_thread.run_sync, kill)
 
     orders = [await client.confirmed(("lamp", "19.90", 3)) for _ in range(ORDERS_AT_ONCE)]
-    await together(lambda order: client.until("invoicing", order, "open"))
+    await together(lambda order: client.until_status("invoicing", order, "open"))
     await together(lambda order: client.done("invoicing", order, "receive-payment", amount="59.70"))
-    await together(lambda order: client.until("shipping", order, "created"))
+    await together(lambda order: client.until_status("shipping", order, "created"))
     await together(lambda order: client.done("shipping", order, "deliver-shipment"))
     for order in orders:
-        await client.until("headquarters", order, "completed")
-        await client.until("sales", order, "closed")
-        await client.until("shipping", order, "delivered")
+        await client.until_status("headquarters", order, "completed")
+        await client.until_status("sales", order, "closed")
+        await client.until_status("shipping", order, "delivered")
 
 
 async def check(directory: Path, endings: dict[str, int]) -> None:

@@ -22,6 +22,7 @@ from tests import postgres
 from tests.integration.backups.test_later_views import SignedUpLate, project, sign_up, views_left
 from tests.unit.personal.people import opened
 from tests.unit.personal.test_erasures_for_operators import forget
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -55,10 +56,11 @@ async def running(journal, database, *, place="", may_erase=None):
             yield view
 
 
-async def until(journal, is_expected):
-    with anyio.fail_after(PATIENCE):
-        while not is_expected(await remains_of(journal, "17")):  # noqa: ASYNC110 - reports wake no reader
-            await anyio.sleep(0.01)
+async def until_remains(journal, is_expected):
+    async def is_so():
+        return is_expected(await remains_of(journal, "17"))
+
+    await until(is_so)
 
 
 @pytest.mark.parametrize("first", [0, 1])
@@ -102,7 +104,7 @@ async def test_the_original_on_another_machine_is_named_until_it_runs_or_is_give
             with pytest.raises(TimeoutError, match=f"no worker runs it in {away}"):
                 await wait_until_forgotten(journal, "17", timeout=0)
             return
-        await until(journal, lambda remains: len(remains.doubts) == 1)
+        await until_remains(journal, lambda remains: len(remains.doubts) == 1)
         remains = await remains_of(journal, "17")
         assert not remains
         assert f"moved or copied from {away}" in str(remains)
@@ -147,9 +149,7 @@ async def test_an_original_that_ran_beside_its_copy_counts_after_it_has_stopped(
         pass
     copy = shutil.copy(tmp_path / "one.db", tmp_path / "two.db")
     async with running(journal, tmp_path / "one.db", place=one):
-        with anyio.fail_after(PATIENCE):
-            while not await heartbeats(journal):  # noqa: ASYNC110
-                await anyio.sleep(0.01)
+        await until(lambda: heartbeats(journal))
         async with running(journal, copy, place=two):
             pass
     await journal.forget("17")
@@ -174,9 +174,9 @@ async def test_a_running_clone_of_a_disk_is_named_until_it_has_purged_its_own_fi
     async with running(journal, clone, place=two, may_erase=may_erase):
         await journal.forget("17")
         async with running(journal, tmp_path / "one.db", place=one):
-            await until(journal, lambda remains: remains or "on two" in str(remains))
+            await until_remains(journal, lambda remains: remains or "on two" in str(remains))
             may_erase.set()
-            await until(journal, lambda remains: str(remains) == NOTHING)
+            await until_remains(journal, lambda remains: str(remains) == NOTHING)
             assert b"ada@example.org" not in clone.read_bytes()
 
 
@@ -193,7 +193,7 @@ async def test_a_restored_view_is_named_until_its_projection_runs(journal, tmp_p
         assert "nothing remains" not in answer
         assert NOT_CHECKED in answer
     async with running(journal, path):
-        await until(journal, lambda remains: str(remains) == NOTHING)
+        await until_remains(journal, lambda remains: str(remains) == NOTHING)
     assert (await remains_of(journal, "17")).doubts
 
 
@@ -256,7 +256,7 @@ async def test_a_person_whom_plain_copies_have_lost_is_a_doubt_about_a_running_t
         await mailing(journal).catch_up()
     async with opened(after) as journal, mailing(journal).running():
         await journal.forget("17")
-        await until(journal, lambda remains: "is not running" not in str(remains))
+        await until_remains(journal, lambda remains: "is not running" not in str(remains))
         (doubt,) = (await remains_of(journal, "17")).doubts
     assert sent
     assert "no key and no erasure" in doubt

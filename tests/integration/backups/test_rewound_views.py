@@ -8,7 +8,7 @@ from calliope.domain.projections import stored_view
 from calliope.domain.sql_view import SqlView
 from tests import postgres
 from tests.integration.backups.shop import Bought, buy
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -14,6 +14,7 @@ import pytest
 from anyio.abc import SocketAttribute, SocketStream
 
 from tests.integration.commands.test_node_command import PATIENCE_SECONDS, Machine, Service, asked
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 
@@ -76,9 +77,7 @@ class Platform:
         pod = await anyio.to_thread.run_sync(Service, process)
         self.running.append(pod)
         self.peers.backends.append(pod.address)
-        with anyio.fail_after(PATIENCE_SECONDS):
-            while not await self._is_ready(pod):  # noqa: ASYNC110
-                await anyio.sleep(0.1)
+        await until(lambda: self._is_ready(pod), pause=0.1)
         self.clients.backends.append(pod.url)
 
     async def _is_ready(self, pod: Service) -> bool:

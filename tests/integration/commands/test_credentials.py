@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-import anyio
 import pytest
 from aiohttp import ClientSession
 
@@ -12,6 +11,7 @@ from replication.commands.credentials import CredentialFiles
 from replication.http_api.server import Tokens, serving
 from replication.transports.websocket import WebSocketTransport
 from tests.integration.commands.test_node_command import write_certificate
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -45,9 +45,7 @@ async def test_one_common_secret_is_enough_and_a_withdrawn_one_ends_its_connecti
             *(False, True, True, True, False)
         ]
         await a.replace_credentials(secret=OLD)
-        with anyio.fail_after(60):
-            while not b.refusals:  # noqa: ASYNC110
-                await anyio.sleep(0.01)
+        await until(lambda: b.refusals)
         assert not a.peers
 
 

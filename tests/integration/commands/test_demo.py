@@ -7,10 +7,9 @@ import socket
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from time import monotonic, sleep
 
 import psutil
 import pytest
@@ -26,6 +25,7 @@ from examples.demo.ledger import Ledger
 from examples.demo.remote_replica import RemoteReplica
 from examples.demo.stage import Stage
 from examples.event_logs import generated_log
+from tests.waiting import block_until
 
 ROOT = Path(__file__).parents[3]
 REAL_LOG = ROOT.parent / "shared" / "data" / "receipt.csv"
@@ -67,13 +67,6 @@ def runs(process_id: int) -> bool:
 
 def replica_processes(lines: list[str]) -> list[int]:
     return [int(line.split(" is process ")[1].split()[0]) for line in lines if " is process " in line]
-
-
-def eventually(condition: Callable[[], bool]) -> None:
-    end = monotonic() + HUNG_SECONDS
-    while not condition():
-        assert monotonic() < end
-        sleep(0.02)
 
 
 # Complete runs.
@@ -164,7 +157,7 @@ def test_killing_the_demo_stops_its_server(short_path: Path) -> None:
     assert servers_in(short_path)
     demo.kill()
     assert ended(demo)[0] == -signal.SIGKILL
-    eventually(lambda: servers_in(short_path) == [])
+    block_until(lambda: servers_in(short_path) == [], seconds=HUNG_SECONDS)
 
 
 def test_the_replicas_find_each_other_by_multicast_when_asked(
@@ -362,7 +355,7 @@ def test_the_replicas_stop_however_the_demo_ends(tmp_path: Path, number: int, co
     assert len(processes) == 3
     demo.send_signal(number)
     assert ended(demo)[0] == code
-    eventually(lambda: not any(map(runs, processes)))
+    block_until(lambda: not any(map(runs, processes)), seconds=HUNG_SECONDS)
     assert number == signal.SIGKILL or list(tmp_path.iterdir()) == []
 
 

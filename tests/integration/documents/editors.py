@@ -46,13 +46,13 @@ class Editor:
     async def sync(self) -> None:
         self.is_synced = False
         await self.send(framed(b"\0\0", self.doc.get_state()))
-        await self.until(lambda: self.is_synced or self.code)
+        await self.receive_until(lambda: self.is_synced or self.code)
 
     async def closed(self) -> int:
-        await self.until(lambda: self.code)
+        await self.receive_until(lambda: self.code)
         return self.code
 
-    async def until(self, condition) -> None:
+    async def receive_until(self, condition) -> None:
         with anyio.fail_after(PATIENCE_SECONDS):
             while not condition():
                 assert self.code is None
@@ -135,9 +135,3 @@ async def append(documents, letters: str, name="plan") -> None:
     async with documents.edit(name) as doc:
         text = doc.get("text", type=Text)
         text += letters
-
-
-async def eventually(condition) -> None:
-    with anyio.fail_after(PATIENCE_SECONDS):
-        while not await condition():  # noqa: ASYNC110 - the condition is in a store
-            await anyio.sleep(0.02)

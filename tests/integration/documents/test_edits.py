@@ -155,5 +155,5 @@ async def test_a_new_editor_and_a_paragraph_load_no_document_and_a_repetition_ma
     for _ in range(2):
         async with notes.running(), editor(notes) as ada:
             await ada.send(framed(b"\0\2", paragraph))
-            await ada.until(lambda ada=ada: len(ada.doc.get("page", type=XmlFragment).children))
+            await ada.receive_until(lambda ada=ada: len(ada.doc.get("page", type=XmlFragment).children))
     assert await notes.versions("plan") == []

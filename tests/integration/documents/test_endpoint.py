@@ -9,7 +9,8 @@ from pycrdt import Doc, Map, Text, write_var_uint
 from calliope import Journal, StorageError
 from calliope.web.documents import DocumentError, Documents, connection, document
 from calliope.web.documents.journal_shelf import JournalShelf
-from tests.integration.documents.editors import append, editor, eventually, framed, text_of
+from tests.integration.documents.editors import append, editor, framed, text_of
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -30,10 +31,10 @@ async def running(url="memory://", access=as_asked, **options):
 async def test_editors_and_python_see_each_others_changes():
     async with running() as documents, editor(documents) as ada, editor(documents) as bob:
         await ada.type("one 😀")
-        await bob.until(lambda: bob.text == "one 😀")
+        await bob.receive_until(lambda: bob.text == "one 😀")
         assert await text_of(documents) == "one 😀"
         await append(documents, " two")
-        await ada.until(lambda: ada.text == "one 😀 two")
+        await ada.receive_until(lambda: ada.text == "one 😀 two")
         async with editor(documents) as late, editor(documents, "other") as elsewhere:
             assert (late.text, elsewhere.text) == ("one 😀 two", "")
         assert await documents.names() == ["plan"]
@@ -64,14 +65,14 @@ async def test_workers_share_changes_through_compactions_and_presence_adds_no_ev
         async with editor(second) as bob:
             await bob.show(2, 1, {"name": "Bob"})
             for each in (ada, bob):
-                await each.until(lambda each=each: each.present == {1: {"name": "Ada"}, 2: {"name": "Bob"}})
+                await each.receive_until(lambda each=each: each.present == {1: {"name": "Ada"}, 2: {"name": "Bob"}})
             assert await journal.head() == 0
             for count in range(1, 21):
                 await ada.type("a")
                 await bob.type("b")
-                await ada.until(lambda count=count: len(ada.text) == 2 * count)
-            await bob.until(lambda: bob.text == ada.text)
-        await ada.until(lambda: list(ada.present) == [1])
+                await ada.receive_until(lambda count=count: len(ada.text) == 2 * count)
+            await bob.receive_until(lambda: bob.text == ada.text)
+        await ada.receive_until(lambda: list(ada.present) == [1])
         assert await text_of(second) == ada.text
         assert len(await journal.records(prefix="calliope:document:").run_collect()) < 20
 
@@ -80,7 +81,7 @@ async def test_a_client_that_connects_is_made_to_raise_its_clock_because_another
     async with running() as documents, editor(documents) as ada:
         ada.present[1] = {"name": "before"}
         await ada.show(1, 5, {"name": "Ada"})
-        await ada.until(lambda: ada.present != {1: {"name": "before"}})
+        await ada.receive_until(lambda: ada.present != {1: {"name": "before"}})
         assert not ada.present
         await ada.show(1, 6, {"name": "Ada"})
         await ada.sync()
@@ -91,24 +92,24 @@ async def test_a_client_that_reconnects_learns_that_its_presence_had_ended():
     async with running() as documents, editor(documents) as bob:
         async with editor(documents) as ada:
             await ada.show(1, 5, {"name": "half an emoji: \ud83d"})
-            await bob.until(lambda: 1 in bob.present)
+            await bob.receive_until(lambda: 1 in bob.present)
             await bob.show(1, 5, None)  # y-websocket sends this when it has not heard of a client
             await bob.sync()
             assert 1 in bob.present
-        await bob.until(lambda: not bob.present)
+        await bob.receive_until(lambda: not bob.present)
         async with editor(documents) as ada:
             ada.present[1] = {}
             await ada.show(1, 5, {})
-            await ada.until(lambda: not ada.present)
+            await ada.receive_until(lambda: not ada.present)
 
 
 async def test_the_changes_of_a_reader_are_neither_stored_nor_passed_on():
     async with running() as documents, editor(documents) as ada, editor(documents, user="read") as reader:
         await reader.type("x")
         await reader.send(framed(b"\0\1", reader.doc.get_update()))
-        await reader.until(lambda: len(reader.denials) == 2)
+        await reader.receive_until(lambda: len(reader.denials) == 2)
         await ada.type("a")
-        await reader.until(lambda: "a" in reader.text)
+        await reader.receive_until(lambda: "a" in reader.text)
         await ada.sync()
         assert ada.text == await text_of(documents) == "a"
 
@@ -146,7 +147,7 @@ async def test_a_listed_origin_is_compared_as_browsers_write_it(listed):
 async def test_a_name_is_only_text(name):
     async with running() as documents, editor(documents, name) as ada, editor(documents, name) as bob:
         await ada.type("a")
-        await bob.until(lambda: bob.text)
+        await bob.receive_until(lambda: bob.text)
         assert await documents.names() == [name]
 
 
@@ -191,18 +192,18 @@ async def test_a_bad_message_ends_only_its_connection(kind):
     async with running() as documents, editor(documents) as ada, editor(documents) as bad:
         ada.doc = Doc(client_id=1)
         await ada.type("a")
-        await bad.until(lambda: bad.text == "a")
+        await bad.receive_until(lambda: bad.text == "a")
         await bad.send(BAD.get(kind, bytes(8 * 2**20 + 1)))
         assert await bad.closed() == (4400 if kind in BAD else 4413)
         await append(documents, "b")
-        await ada.until(lambda: ada.text == "ab")
+        await ada.receive_until(lambda: ada.text == "ab")
 
 
 async def test_a_large_change_is_stored_in_parts_and_a_full_document_refuses_more(monkeypatch):
     monkeypatch.setattr(document, "DOCUMENT_BYTES_MAX", 3_000_000)
     async with running() as documents, editor(documents) as ada, editor(documents) as bob:
         await ada.type("x" * 2_000_000)
-        await bob.until(lambda: len(bob.text) == 2_000_000)
+        await bob.receive_until(lambda: len(bob.text) == 2_000_000)
         await bob.type("y" * 2_000_000)
         assert await bob.closed() == 4413
         assert await text_of(documents) == ada.text
@@ -234,7 +235,7 @@ async def test_an_overfull_document_takes_only_deletions_that_do_not_enlarge_it(
         async with editor(documents) as ada:
             del ada.doc.get("text", type=Text)[:200]
             await ada.send(framed(b"\0\2", ada.doc.get_update(ada.doc.get_state())))
-        await eventually(lambda: has_length(documents, 1_600))
+        await until(lambda: has_length(documents, 1_600))
 
 
 async def has_length(documents, length):
@@ -246,7 +247,7 @@ async def test_a_client_that_does_not_read_delays_no_other_and_is_disconnected(m
     async with running() as documents, editor(documents, buffer=0) as slow, editor(documents) as ada:
         for count in range(1, 11):
             await append(documents, "x" * 1_000)
-            await ada.until(lambda count=count: len(ada.text) == 1_000 * count)
+            await ada.receive_until(lambda count=count: len(ada.text) == 1_000 * count)
         assert await slow.closed() == 1013
 
 

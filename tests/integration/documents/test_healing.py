@@ -30,7 +30,7 @@ async def test_an_unusable_presence_is_left_out_and_saving_goes_on(state, caplog
         for _ in range(2):
             await ada.send(framed(b"\1", framed(b"\2\1\1", state) + b"\2\1\2{}"))
         await ada.type("a")
-        await bob.until(lambda: bob.text)
+        await bob.receive_until(lambda: bob.text)
         assert bob.present == {2: {}}
     assert caplog.text.count("a presence is not shown") == 1
 
@@ -40,7 +40,7 @@ async def test_too_many_presences_are_left_out_and_saving_goes_on():
         for client in range(70):
             await ada.show(client, 1, {})
         await ada.type("a")
-        await bob.until(lambda: bob.text)
+        await bob.receive_until(lambda: bob.text)
         assert list(bob.present) == list(range(64))
 
 
@@ -52,7 +52,7 @@ def test_a_whole_document_fits_into_one_message():
 async def test_a_client_gets_messages_while_its_upload_is_on_its_way(monkeypatch):
     monkeypatch.setattr(outbox, "IDLE_SECONDS", 0.01)
     async with running() as documents, editor(documents) as ada:
-        await ada.until(lambda: ada.received.count(b"\1\1\0") > 3)
+        await ada.receive_until(lambda: ada.received.count(b"\1\1\0") > 3)
 
 
 async def test_a_large_document_and_a_large_change_come_in_pieces(small_pieces, monkeypatch):

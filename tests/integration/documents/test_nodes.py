@@ -15,8 +15,9 @@ from replication.http_api.keys import editors
 from replication.http_api.keys.documents import KeyShelf, NodeDocuments
 from replication.http_api.server import Access, Rights, Token, serving
 from replication.transports.memory import MemoryNetwork
-from tests.integration.documents.editors import append, eventually, remote_editor, text_of
+from tests.integration.documents.editors import append, remote_editor, text_of
 from tests.samples import for_each_sample
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -42,7 +43,7 @@ async def test_separated_sites_keep_editing_and_compacting_and_then_agree(monkey
     async with two_sites() as (network, a, b, ada, bob):
         await ada.show(1, 1, {"name": "Ada"})
         await ada.type("x" * 1_000_000)
-        await bob.until(lambda: bob.text and bob.present == {1: {"name": "Ada"}})
+        await bob.receive_until(lambda: bob.text and bob.present == {1: {"name": "Ada"}})
         version = await NodeDocuments(a).save_version("team/plan", "large")
         network.cut("a", "b")
         for count in range(1, 7):
@@ -52,14 +53,14 @@ async def test_separated_sites_keep_editing_and_compacting_and_then_agree(monkey
             async def is_stored(count=count):
                 return (await text_of(NodeDocuments(b), "team/plan")).count("b") == count
 
-            await eventually(is_stored)
+            await until(is_stored)
         network.heal()
         for each in (ada, bob):
-            await each.until(lambda each=each: len(each.text) == 1_000_012)
+            await each.receive_until(lambda each=each: len(each.text) == 1_000_012)
         assert ada.text == bob.text
         assert await a.replicator.keys().run_collect() == []
         await NodeDocuments(b).restore("team/plan", version)
-        await ada.until(lambda: len(ada.text) == 1_000_000)
+        await ada.receive_until(lambda: len(ada.text) == 1_000_000)
 
 
 @pytest.mark.parametrize(("other", "length"), [(0, 3), (1, 9)], ids=["one version", "two versions"])
@@ -75,12 +76,12 @@ async def test_separated_sites_restore_once_or_warn(caplog, other, length):
         async def has_entries(count):
             return len(await KeyShelf(b).read("calliope:document:plan")) == count
 
-        await eventually(lambda: has_entries(3))
+        await until(lambda: has_entries(3))
         network.cut("a", "b")
         await here.restore("plan", versions[0])
         await there.restore("plan", versions[other])
         network.heal()
-        await eventually(lambda: has_entries(5))
+        await until(lambda: has_entries(5))
         assert (len(await text_of(there)), "restore it again" in caplog.text) == (length, bool(other))
 
 
@@ -92,13 +93,13 @@ async def test_the_warning_of_two_restores_outlasts_compactions_and_ends_with_it
             await append(here, word)
             versions.append(await here.save_version("plan", word))
         await here.restore("plan", versions[0])
-        await eventually(lambda: has_length(there, 3, versions=4))
+        await until(lambda: has_length(there, 3, versions=4))
         network.cut("a", "b")
         await here.restore("plan", versions[1])
         await there.restore("plan", versions[2])
         assert "restore it again" not in caplog.text
         network.heal()
-        await eventually(lambda: has_length(there, 14))
+        await until(lambda: has_length(there, 14))
         assert "restore it again" in caplog.text
         await there.restore("plan", await there.save_version("plan", "fine as it is"))
         assert len(restoring.last_restores(await KeyShelf(b).read("calliope:document:plan"))) == 1
@@ -116,7 +117,7 @@ async def test_separated_sites_that_overfill_a_document_keep_all_and_warn(caplog
         for node in (a, b):
             await append(there := NodeDocuments(node), "x" * 700)
         network.heal()
-        await eventually(lambda: has_length(there, 1_400))
+        await until(lambda: has_length(there, 1_400))
         assert "delete content" in caplog.text
         async with there.edit("plan") as doc:
             del doc.get("text", type=Text)[:700]
@@ -138,7 +139,7 @@ async def test_a_deletion_wins_against_changes_at_a_separated_site():
 async def test_a_deletion_removes_the_presence_at_all_sites():
     async with two_sites() as (_, a, b, ada, bob):
         await ada.show(1, 1, {"name": "Ada"})
-        await bob.until(lambda: bob.present == {1: {"name": "Ada"}})
+        await bob.receive_until(lambda: bob.present == {1: {"name": "Ada"}})
 
         async def presence():
             return [await KeyShelf(node).read("calliope:document-presence:team/plan") for node in (a, b)]
@@ -149,7 +150,7 @@ async def test_a_deletion_removes_the_presence_at_all_sites():
         assert all(await presence())
         await NodeDocuments(b).delete("team/plan")
         assert (await ada.closed(), await bob.closed()) == (4410, 4410)
-        await eventually(is_gone)
+        await until(is_gone)
 
 
 async def test_a_ticket_opens_one_document_with_the_rights_of_its_token_until_that_is_withdrawn():
@@ -184,7 +185,7 @@ async def test_a_ticket_opens_one_document_with_the_rights_of_its_token_until_th
         ):
             await bob.type("b")
             await ada.type("a")
-            await bob.until(lambda: bob.denials and "a" in bob.text)
+            await bob.receive_until(lambda: bob.denials and "a" in bob.text)
             assert await text_of(NodeDocuments(node), "team/a") == "a"
             access.replace(reader)
             assert await ada.closed() == 1012
@@ -243,7 +244,7 @@ async def test_the_last_changes_of_an_editor_that_leaves_are_stored():
         async def is_stored():
             return await text_of(NodeDocuments(node)) == "a" * 200
 
-        await eventually(is_stored)
+        await until(is_stored)
 
 
 @for_each_sample("node-documents-1.db.gz")
@@ -266,5 +267,5 @@ async def test_an_editor_that_leaves_during_its_handshake_is_no_error(caplog):
             )
         async with remote_editor(f"{url}/documents/plan") as ada:
             await append(NodeDocuments(node), "a")
-            await ada.until(lambda: ada.text == "a")
+            await ada.receive_until(lambda: ada.text == "a")
     assert "Traceback" not in caplog.text

@@ -2,13 +2,12 @@
 
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any
 
-import anyio
 from sqlalchemy.ext.asyncio import AsyncEngine
 
 from calliope import Backoff, Journal
@@ -17,6 +16,7 @@ from calliope.domain.projections.erasures.reports import ErasureReport, erasure_
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
 from tests.integration.domain.view_engines import engine_in_new_schema
+from tests.waiting import until
 
 MEMBERS = "CREATE TABLE IF NOT EXISTS member (id TEXT PRIMARY KEY, email TEXT)"
 JOIN = "INSERT INTO member (id, email) VALUES (:member, :email) ON CONFLICT (id) DO UPDATE SET email = :email"
@@ -88,9 +88,3 @@ def deleting(projection: Any) -> Any:
 
 async def emails(view: SqlView) -> dict[str, str]:
     return {row.id: row.email.removesuffix("@example.org") for row in await view.fetch("SELECT id, email FROM member")}
-
-
-async def until(is_done: Callable[[], Awaitable[object]]) -> None:
-    with anyio.fail_after(60):
-        while not await is_done():  # noqa: ASYNC110 - the state is in a database
-            await anyio.sleep(0.02)

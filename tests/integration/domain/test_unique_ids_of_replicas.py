@@ -10,7 +10,7 @@ from calliope import Journal
 from calliope.domain import Process, ProcessManager, Receptor, Repository, Send
 from replication import Node
 from tests.manual import programs_in
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

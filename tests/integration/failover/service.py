@@ -13,6 +13,7 @@ from calliope.domain import Complete, Decider, Effect, Process, ProcessManager, 
 from calliope.domain.reacting.outages import Outages
 from crdts import GSet
 from replication import Node
+from tests.waiting import until
 
 PATIENCE_SECONDS = 180.0
 """How long the service may stand still before it counts as stuck. Elections are slow on a busy machine."""
@@ -89,7 +90,7 @@ class Service:
         async def has_room() -> bool:
             return sum(len(each.acknowledged) for each in self.workers) < len(self.billed) + AHEAD
 
-        await until(has_room)
+        await until(has_room, seconds=PATIENCE_SECONDS, pause=0.3)
         await worker.order(order_id)
 
     async def follow_bills(self) -> None:
@@ -123,7 +124,7 @@ class Service:
         async def have_written() -> bool:
             return all(len(each) >= length for each, length in zip(lists, wanted, strict=True))
 
-        await until(have_written)
+        await until(have_written, seconds=PATIENCE_SECONDS, pause=0.3)
         await self._have_arrived()
 
     async def check(self) -> None:
@@ -150,17 +151,11 @@ class Service:
             found += [self.billed, *[await worker.rows() for worker in self.workers]]
             return all(map(order_ids.issubset, found)) and notes <= await notes_of(self.peer)
 
-        await until(are_everywhere)
+        await until(are_everywhere, seconds=PATIENCE_SECONDS, pause=0.3)
 
 
 async def notes_of(node: Node) -> set[str]:
     return set((await node.replicator.get("notes", GSet[str])).value)
-
-
-async def until(holds: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not await holds():  # noqa: ASYNC110 - it asks servers
-            await asyncio.sleep(0.3)
 
 
 async def _started(stack: AsyncExitStack, name: str, url: str, database: object) -> Worker:

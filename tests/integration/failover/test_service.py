@@ -17,9 +17,10 @@ import pytest
 
 from tests.folders import temporary_files_in_memory
 from tests.integration.failover.service import PATIENCE_SECONDS, Service, running_service
-from tests.integration.reaching.places import Pair, pair_of_servers, sql, start_standby, until
+from tests.integration.reaching.places import Pair, pair_of_servers, sql, start_standby
 from tests.nats import OwnCluster, OwnServer, own_cluster
 from tests.switchboard import Switchboard, switchboard
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -23,8 +23,9 @@ from replication.commands.application import application
 from replication.records import File, Records
 from replication.spaces import Registry, back_up_hub, move_in, move_out, restore_hub, restore_space
 from replication.spaces.backups import saving
-from tests.integration.spaces.hubs import add, admitted, device, hub_in, until
+from tests.integration.spaces.hubs import add, admitted, device, hub_in
 from tests.samples import for_each_sample
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +22,7 @@ from calliope.stores.sqlite import lookout
 from calliope.stores.sqlite.files import changes
 from calliope.stores.sqlite.files.changes import WRITTEN, FileWatch
 from calliope.stores.sqlite.writer import SqliteWriter
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -52,12 +53,6 @@ def polls(monkeypatch: pytest.MonkeyPatch) -> list[None]:
 def no_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("POLL_SECONDS", "POLL_IDLE_SECONDS", "POLL_WATCHED_SECONDS"):
         monkeypatch.setattr(lookout, name, NEVER_SECONDS)
-
-
-async def until(condition: Callable[[], object]) -> None:
-    with anyio.fail_after(PATIENCE_SECONDS):
-        while not condition():  # noqa: ASYNC110 - no event tells it
-            await anyio.sleep(0.002)
 
 
 @asynccontextmanager

@@ -23,7 +23,7 @@ from tests.integration.nats.server_requests import PATIENCE_SECONDS
 from tests.integration.nats.test_losses import asked
 from tests.integration.setbacks.test_in_place import saved_streams
 from tests.integration.setbacks.test_personal_data import Enrolled, enrol
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -1,6 +1,5 @@
 """Hosted and restricted accounts, and leaf nodes: what the manual says is enough."""
 
-import asyncio
 import base64
 import json
 import re
@@ -18,6 +17,7 @@ from tests.integration.backups.shop import Bought
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked
 from tests.nats import own_cluster, own_server
 from tests.ports import reserved_port
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -118,9 +118,7 @@ async def test_a_name_that_another_domain_uses_is_refused():
         async with Journal.open(f"{office.url}/orders") as journal:
             remote = f'leafnodes {{ remotes: [{{ url: "nats://127.0.0.1:{port}" }}] }}'
             with own_server(jetstream="domain: shop", more=remote, name="shop") as shop:
-                async with asyncio.timeout(PATIENCE_SECONDS):
-                    while "calliope.orders.e" not in json.dumps(shop.monitored("leafz?subs=1")):  # noqa: ASYNC110 - another process
-                        await asyncio.sleep(0.05)
+                await until(lambda: "calliope.orders.e" in json.dumps(shop.monitored("leafz?subs=1")))
                 with pytest.raises(JournalFormatError, match="another JetStream domain; nothing was created"):
                     await Journal.open(f"{shop.url}/orders").__aenter__()
                 assert (await asked(f"{shop.url}/", "$JS.API.STREAM.NAMES", {}))["total"] == 0

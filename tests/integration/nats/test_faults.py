@@ -24,6 +24,7 @@ from tests.integration.disturbing import check_once_and_in_order
 from tests.integration.journals.journal_workload import Acknowledgement, Step, check
 from tests.integration.journals.second_process import CONTENDED, contend_until
 from tests.nats import OwnServer, give_up_after, new_journal, own_server, url_of_journal
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -297,9 +298,7 @@ async def test_a_writer_that_is_killed_leaves_whole_requests_that_live_readers_s
                 while len(acknowledged) < 50:
                     acknowledged.append(Acknowledgement(*map(int, (await writing.stdout.readline()).split())))
             count = await check(journal, acknowledged, dense=False)
-            with anyio.fail_after(PATIENCE_SECONDS):
-                while len(seen) < count:  # noqa: ASYNC110 - the count is not known in advance
-                    await anyio.sleep(0.01)
+            await until(lambda: len(seen) >= count)
         assert seen == await journal.records(event_type=Step).run_collect()
 
 

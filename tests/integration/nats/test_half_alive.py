@@ -14,6 +14,7 @@ from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked
 from tests.nats import OwnCluster, OwnServer, new_journal, own_cluster, own_server, url_of_journal
 from tests.ports import reserved_port
 from tests.switchboard import switchboard
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -62,13 +63,11 @@ async def test_a_server_that_is_behind_is_not_taken_for_lost_events_and_is_left(
             await let_lead(cluster, behind if role == "leader" else healthy)
             cluster.cut_off(behind)
             await stream.persist(Bought("second"))
-            while len(seen) < 2:  # noqa: ASYNC110 - `following` has the time limit
-                await asyncio.sleep(0.01)
+            await until(lambda: len(seen) >= 2)
 
             accepted, balancer.target = balancer.accepted, behind.address
             balancer.drop_connections()
-            while balancer.accepted == accepted:  # noqa: ASYNC110 - another thread changes it
-                await asyncio.sleep(0.01)
+            await until(lambda: balancer.accepted != accepted)
             await asyncio.sleep(0.5)
             balancer.target = healthy.address  # only for a program that connects again by itself
             await stream.persist(Bought("last"))

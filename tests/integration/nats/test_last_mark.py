@@ -12,7 +12,7 @@ from calliope.stores.nats.mark import NatsMark
 from tests.integration.backups.shop import buy
 from tests.integration.nats.test_accepted_losses import name, patient_closing
 from tests.integration.nats.test_losses import asked
-from tests.outboxes import until
+from tests.waiting import until
 
 __all__ = ["name", "patient_closing"]
 

@@ -15,6 +15,7 @@ from calliope.stores.nats.subjects import NatsSubjects
 from crdts import VersionVector
 from tests.integration.nats.server_requests import PATIENCE_SECONDS
 from tests.nats import OwnServer, new_journal, url_of_journal
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -209,8 +210,7 @@ async def test_live_readers_get_all_events_written_after_a_power_cut(running: Ow
         async with asyncio.timeout(PATIENCE_SECONDS), asyncio.TaskGroup() as group:
             for reader in sources:
                 group.create_task(follow(reader))
-            while not (journal.store.tail.awaited and other.store.tail.awaited):  # noqa: ASYNC110 - no event tells it
-                await asyncio.sleep(0.01)
+            await until(lambda: journal.store.tail.awaited and other.store.tail.awaited)
             running.kill()
             shutil.rmtree(running.data)
             shutil.copytree(running.data.with_name("synced"), running.data)

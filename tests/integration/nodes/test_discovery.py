@@ -10,6 +10,7 @@ from zeroconf import NotRunningException, Zeroconf
 
 from replication.connections import discovery
 from replication.connections.discovery import Discovery
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -35,21 +36,12 @@ class Heard:
     def __init__(self) -> None:
         self.found: list[str] = []
         self.lost: list[str] = []
-        self.changed = anyio.Event()
 
     def add(self, address: str) -> None:
         self.found.append(address)
-        self.changed.set()
 
     def remove(self, address: str) -> None:
         self.lost.append(address)
-        self.changed.set()
-
-    async def until(self, condition) -> None:
-        with anyio.fail_after(SECONDS):
-            while not condition():
-                self.changed = anyio.Event()
-                await self.changed.wait()
 
 
 async def test_a_replica_of_the_cluster_in_another_process_is_found_and_lost_and_others_are_not(free_cluster):
@@ -60,11 +52,11 @@ async def test_a_replica_of_the_cluster_in_another_process_is_found_and_lost_and
         stranger = elsewhere(free_cluster + "-other", "rome", "127.0.0.1:7403")
         peer = elsewhere(free_cluster, "paris", "127.0.0.1:7402")
         try:
-            await heard.until(lambda: heard.found)
+            await until(lambda: heard.found)
             with anyio.fail_after(SECONDS):
                 assert await anyio.to_thread.run_sync(peer.stdout.readline) == "127.0.0.1:7401\n"
             peer.stdin.close()
-            await heard.until(lambda: heard.lost)
+            await until(lambda: heard.lost)
         finally:
             for process in (stranger, peer):
                 process.stdin.close()
@@ -79,8 +71,8 @@ async def test_nodes_with_a_host_name_or_an_ipv6_address_find_each_other(free_cl
     async with anyio.create_task_group() as group:
         await group.start(Discovery(free_cluster, "berlin", "localhost:7401", heard.add, heard.remove).run)
         await group.start(Discovery(free_cluster, "paris", "[::1]:7402", others.add, others.remove).run)
-        await heard.until(lambda: heard.found)
-        await others.until(lambda: others.found)
+        await until(lambda: heard.found)
+        await until(lambda: others.found)
         group.cancel_scope.cancel()
     assert (heard.found, others.found) == (["[::1]:7402"], ["127.0.0.1:7401"])
 
@@ -109,9 +101,9 @@ async def test_discovery_begins_again_after_its_sockets_could_not_be_opened(
             broken.setattr(Zeroconf, method, refuse)
             replaced = ifaddr.Adapter("lo", "lo", [ifaddr.IP("127.0.0.1", 8, "lo")], index=99)
             broken.setattr(ifaddr, "get_adapters", lambda: [replaced])
-            await heard.until(lambda: words in here.search_report)
+            await until(lambda: words in here.search_report)
         await group.start(Discovery(free_cluster, "paris", "127.0.0.1:7402", others.add, others.remove).run)
-        await heard.until(lambda: heard.found)
+        await until(lambda: heard.found)
         group.cancel_scope.cancel()
     assert heard.found == ["127.0.0.1:7402"]
 

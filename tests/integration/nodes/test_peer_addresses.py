@@ -11,6 +11,7 @@ from crdts import GCounter
 from replication import Node
 from replication.errors import PeerRefusedError
 from tests.integration.nodes.websocket_ends import SECONDS, dialling, listening
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -86,5 +87,4 @@ async def test_a_device_that_dials_two_nodes_with_one_id_reports_them():
         Node.open("memory://", replica_id="tablet", peers=[one.address, two.address]) as tablet,
         asyncio.timeout(30),
     ):
-        while tablet.duplicate_ids != ["hub"]:  # noqa: ASYNC110 - no event announces this
-            await asyncio.sleep(0.02)
+        await until(lambda: tablet.duplicate_ids == ["hub"])

@@ -6,6 +6,7 @@ from replication.connections.links import Links
 from replication.errors import ConnectionLostError
 from replication.transports.protocol import Connection
 from tests.integration.nodes.websocket_ends import SECONDS, transport
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -20,29 +21,20 @@ class Replica:
         self.links = Links(self.transport, replica_id, self.serve, dialling=QUICK)
         self.history: list[str] = []
         self.arrived: list[bytes] = []
-        self.changed = anyio.Event()
 
     async def serve(self, connection: Connection) -> None:
         self.note(f"+{connection.replica_id}")
         try:
             while True:
                 self.arrived.append(await connection.receive())
-                self.changed.set()
         except ConnectionLostError:
             self.note(f"-{connection.replica_id}")
 
     def note(self, what: str) -> None:
         self.history.append(what)
-        self.changed.set()
 
     def diallers(self) -> list[str]:
         return [link.dialled_by for link in self.links._links.values()]
-
-    async def until(self, condition) -> None:
-        with anyio.fail_after(SECONDS):
-            while not condition():
-                self.changed = anyio.Event()
-                await self.changed.wait()
 
 
 async def test_two_peers_that_dial_each_other_at_once_keep_one_two_way_connection():
@@ -53,13 +45,13 @@ async def test_two_peers_that_dial_each_other_at_once_keep_one_two_way_connectio
         paris.links.add(berlin.transport.address)
         berlin.links.add(paris.transport.address)
         for replica in (berlin, paris):  # both keep the connection that the smaller id opened
-            await replica.until(lambda replica=replica: replica.diallers() == ["berlin"])
+            await until(lambda replica=replica: replica.diallers() == ["berlin"])
         assert list(berlin.links.connections) == ["paris"]
         assert list(paris.links.connections) == ["berlin"]
         await berlin.links.connections["paris"].send(b"to paris")
         await paris.links.connections["berlin"].send(b"to berlin")
-        await paris.until(lambda: paris.arrived == [b"to paris"])
-        await berlin.until(lambda: berlin.arrived == [b"to berlin"])
+        await until(lambda: paris.arrived == [b"to paris"])
+        await until(lambda: berlin.arrived == [b"to berlin"])
         closing_at = anyio.current_time()
         group.cancel_scope.cancel()
     assert anyio.current_time() - closing_at < SECONDS  # it did not wait for a limit of the transport
@@ -72,11 +64,11 @@ async def test_a_peer_that_was_restarted_is_connected_again_at_its_address(close
         async with anyio.create_task_group() as first_run:
             await first_run.start(paris.links.run)
             berlin.links.add(paris.transport.address)
-            await paris.until(lambda: paris.history == ["+berlin"])
+            await until(lambda: paris.history == ["+berlin"])
             first_run.cancel_scope.cancel()
-        await berlin.until(lambda: berlin.history == ["+paris", "-paris"])
+        await until(lambda: berlin.history == ["+paris", "-paris"])
         again = Replica("paris", listen=paris.transport.address)
         await group.start(again.links.run)
-        await again.until(lambda: again.history == ["+berlin"])
-        await berlin.until(lambda: berlin.history == ["+paris", "-paris", "+paris"])
+        await until(lambda: again.history == ["+berlin"])
+        await until(lambda: berlin.history == ["+paris", "-paris", "+paris"])
         group.cancel_scope.cancel()

@@ -15,8 +15,9 @@ from calliope.domain import Outbox, OutboxError
 from calliope.domain.reacting.leader_election import Turn
 from replication import Node
 from tests import nats, postgres
-from tests.outboxes import Placed, Shop, numbers, until
+from tests.outboxes import Placed, Shop, numbers
 from tests.pgbouncer import pgbouncer
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -5,7 +5,6 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from random import Random
 
-import anyio
 import pytest
 
 from calliope.errors import CorruptRecordError
@@ -27,9 +26,9 @@ from tests.by_type import (
     random_request,
     use_small_parts,
 )
-from tests.integration.postgres.statements import PATIENCE_SECONDS
 from tests.integration.postgres.test_removing_and_searching import of
 from tests.searches import check_searches
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -57,9 +56,7 @@ async def store(url: str, log: list[StoredRecord]) -> AsyncIterator[PostgresStor
 
 
 async def until_indexed(url: str, position: int = 400) -> None:
-    with anyio.fail_after(PATIENCE_SECONDS):
-        while of(url, f"SELECT {END}") < position // PART:  # noqa: ASYNC110 - a table has no event
-            await anyio.sleep(0.02)
+    await until(lambda: of(url, f"SELECT {END}") >= position // PART)
 
 
 async def test_a_rare_type_takes_two_statements_and_only_its_rows(

@@ -12,6 +12,7 @@ from calliope import Journal, KeyStoreError, StorageError
 from calliope.personal.postgres_keys import PostgresKeys
 from tests import postgres
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered
+from tests.waiting import until
 
 
 def test_processes_that_meet_a_person_at_once_use_one_key(postgres_url):
@@ -136,8 +137,7 @@ async def test_the_event_loop_runs_while_a_reader_waits_for_the_server_of_its_ke
                 journal.keyring.encrypted(b"command", ["grace"])
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(people.query().run_for_each, read.append)
-                while not journal.keyring._store._is_away:  # noqa: ASYNC110 - a worker thread sets it
-                    await anyio.sleep(0.01)
+                await until(lambda: journal.keyring._store._is_away)
                 with pytest.raises(StorageError, match="waits for its server"):
                     journal.keyring.encrypted(b"command", ["grace"])
                 assert await journal.event_stream("plain", Happened).query().run_collect() == [Moved("ada", "GB")]

@@ -1,7 +1,6 @@
 """Journals and keys behind a real PgBouncer, which lends another session for each transaction."""
 
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import aclosing
 
 import anyio
@@ -23,6 +22,7 @@ from tests.integration.postgres.test_settings import database, happened, values
 from tests.pgbouncer import in_each_session, pgbouncer
 from tests.postgres import new_schema, own_server, url_of_schema
 from tests.unit.personal.people import ADA, GRACE, Happened, Registered
+from tests.waiting import block_until
 
 pytestmark = pytest.mark.anyio
 
@@ -137,7 +137,7 @@ async def test_live_queries_follow_across_the_pooler_in_both_directions(
             with anyio.fail_after(PATIENCE_SECONDS):
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(reader.event_stream("a", UntypedEvent).live_query().take(number + 1).run_collect)
-                    await anyio.to_thread.run_sync(wait_until, lambda tail=reader.store.tail: tail.awaited)
+                    await anyio.to_thread.run_sync(block_until, lambda tail=reader.store.tail: tail.awaited)
                     await writer.event_stream("a", UntypedEvent).persist(happened(number))
 
 
@@ -190,7 +190,7 @@ async def test_a_crash_that_the_pooler_hides_is_noticed(monkeypatch: pytest.Monk
             [stopped] = [each for each in psutil.Process(server.process_id).children() if each.status() == "stopped"]
             stopped.kill()
             stopped.wait(PATIENCE_SECONDS)
-            await anyio.to_thread.run_sync(wait_until, lambda: has_recovered(pooled))
+            await anyio.to_thread.run_sync(block_until, lambda: has_recovered(pooled))
             async with aclosing(await PostgresStore.open(url)) as other:  # the journal ends where it did before
                 kept += await other.append(append_of("b", b"\x01", b"\x02", timestamp=3))
             kept += await store.append(append_of("a", timestamp=4))
@@ -204,10 +204,3 @@ def has_recovered(url: str) -> bool:
         return in_each_session(url, 1, "SELECT pg_last_wal_replay_lsn()") != [[(None,)]]
     except psycopg.OperationalError:
         return False
-
-
-def wait_until(is_true: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not is_true():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)

@@ -1,7 +1,7 @@
 """The PostgreSQL store after failed transactions, and after servers were unavailable, replaced or lost data."""
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 import anyio
@@ -17,6 +17,7 @@ from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.connection import AnsweringConnection
 from crdts import VersionVector
 from tests.postgres import OwnServer, new_schema, own_server, url_of_schema
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -37,12 +38,6 @@ def running() -> Iterator[OwnServer]:
 
 def happened(value: object) -> UntypedEvent:
     return UntypedEvent("Happened", value)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait until a condition is true."""
-    while not condition():  # noqa: ASYNC110 - what it depends on has no event
-        await anyio.sleep(0.01)
 
 
 @contextmanager

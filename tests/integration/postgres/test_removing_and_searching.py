@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Any
 
-import anyio
 import pytest
 
 from calliope.errors import CorruptRecordError, EventsRemovedError, JournalFormatError, StorageError
@@ -22,6 +21,7 @@ from calliope.testing.requests import PAYLOAD, append_of
 from calliope.testing.search_contract import backwards
 from tests.postgres import new_schema, url_of_schema
 from tests.searches import LEFT, RARE, check_searches, live_a_day, write_haystack
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -50,9 +50,8 @@ def of(url: str, statement: str) -> Any:
 
 
 async def until_summarised(url: str) -> None:
-    with anyio.fail_after(300):
-        while of(url, "SELECT head - (SELECT coalesce(max(last), 0) FROM event_summary) FROM journal") > 16:  # noqa: ASYNC110 - a table has no event
-            await anyio.sleep(0.02)
+    unsummarized = "SELECT head - (SELECT coalesce(max(last), 0) FROM event_summary) FROM journal"
+    await until(lambda: of(url, unsummarized) <= 16, seconds=300)
 
 
 async def test_the_format_changes_with_the_first_removed_event(url: str, store: PostgresStore) -> None:

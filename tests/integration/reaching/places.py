@@ -3,12 +3,11 @@
 import copy
 import os
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-import anyio
 import psycopg2
 
 from tests.postgres import OwnServer, own_server
@@ -62,12 +61,6 @@ def sql(url: str, statement: str) -> list[Any]:
         cursor = connection.cursor()
         cursor.execute(statement)
         return cursor.fetchall() if cursor.description else []
-
-
-async def until(holds: Callable[[], object]) -> None:
-    with anyio.fail_after(PATIENCE_SECONDS):
-        while not holds():  # noqa: ASYNC110 - another process changes it
-            await anyio.sleep(0.01)
 
 
 class Place:

@@ -20,8 +20,9 @@ from calliope.domain.views.access import entry_reads
 from calliope.domain.views.engines import postgres_engines, postgres_pool
 from tests.counting_proxy import counting_proxy
 from tests.integration.reaching.parts import DRIVERS
-from tests.integration.reaching.places import PATIENCE_SECONDS, Place, until
+from tests.integration.reaching.places import PATIENCE_SECONDS, Place
 from tests.outboxes import Placed
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -8,8 +8,9 @@ from calliope import Journal
 from calliope.domain import Projection, ProjectionParkedError
 from calliope.domain.sql_view import SqlView
 from tests.integration.reaching.parts import DRIVERS
-from tests.integration.reaching.places import Place, sql, until
+from tests.integration.reaching.places import Place, sql
 from tests.outboxes import Placed
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("driver", DRIVERS)]
 

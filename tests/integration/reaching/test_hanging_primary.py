@@ -17,8 +17,9 @@ from calliope.stores.postgres.client import takeover
 from tests.counting_proxy import counting_proxy
 from tests.folders import temporary_files_in_memory
 from tests.integration.reaching.parts import DRIVERS, PARTS, SOLD, Part, given
-from tests.integration.reaching.places import PATIENCE_SECONDS, Pair, Place, pair_of_servers, sql, until
+from tests.integration.reaching.places import PATIENCE_SECONDS, Pair, Place, pair_of_servers, sql
 from tests.postgres import OwnServer
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -16,14 +16,14 @@ import re
 import subprocess
 import sys
 import tarfile
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from multiprocessing import Pipe
 from pathlib import Path
 from typing import Any, Self
 
 from tests.ports import reserved_port
+from tests.waiting import eventually
 
 THIS_RELEASE = Path(__file__).resolve().parents[3]
 COMMITS = {
@@ -41,8 +41,8 @@ PATIENCE_SECONDS = 120.0
 """Only serves to end a hanging test."""
 
 
-class CommandError(Exception):
-    """A command has raised an error. The text begins with the name of its class."""
+class CommandError(AssertionError):
+    """A command has raised an error. The text begins with the name of its class. `eventually` tries again."""
 
 
 def checked_out(release: str, folder: Path, *more: str) -> Path:
@@ -59,20 +59,6 @@ def checked_out(release: str, folder: Path, *more: str) -> Path:
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         archive.extractall(folder, filter="data")
     return folder.resolve()
-
-
-def eventually(check: Callable[[], object]) -> None:
-    """Repeat a check until it raises nothing. If it never passes, raise its last error."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while True:
-        try:
-            check()
-        except (AssertionError, CommandError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.2)
-        else:
-            return
 
 
 class Replica:

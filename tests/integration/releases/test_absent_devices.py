@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.integration.releases.driver import eventually
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.soak
 

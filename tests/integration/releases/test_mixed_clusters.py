@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.integration.releases.driver import CommandError, Replica, checked_out, eventually
+from tests.integration.releases.driver import CommandError, Replica, checked_out
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.soak
 

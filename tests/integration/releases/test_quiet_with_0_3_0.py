@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tests.integration.releases.driver import eventually
+from tests.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 

@@ -26,9 +26,10 @@ from tests.integration.releases.backlogs import (
     started_hub,
     write_backlog,
 )
-from tests.integration.releases.driver import THIS_RELEASE, Replica, Site, eventually, site_in
+from tests.integration.releases.driver import THIS_RELEASE, Replica, Site, site_in
 from tests.narrow_link import NarrowLink, narrow_link
 from tests.nginx import nginx
+from tests.waiting import eventually
 
 BACKLOG_BYTES = 100_000
 """Needs 40 seconds. 0.3.0 gave up after 15."""

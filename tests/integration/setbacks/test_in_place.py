@@ -15,8 +15,8 @@ from examples.demo.postgres_server import postgres_programs
 from tests.integration.backups.shop import Bought, buy, mails
 from tests.integration.setbacks.test_views import items_of, listing
 from tests.nats import new_journal, url_of_journal
-from tests.outboxes import until
 from tests.postgres import new_schema, url_of_schema
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

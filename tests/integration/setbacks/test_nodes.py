@@ -17,7 +17,7 @@ from replication import Node
 from tests import nats, postgres
 from tests.integration.backups.shop import Bought
 from tests.integration.setbacks.conftest import stop
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -11,7 +11,7 @@ from calliope.web import feed
 from tests import nats, postgres
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.web.test_feeds import request
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -10,7 +10,7 @@ from calliope.domain.outbox.storing import Storing
 from calliope.domain.outbox.table import Table
 from tests import postgres
 from tests.integration.backups.shop import Bought
-from tests.outboxes import until
+from tests.waiting import until
 
 psycopg = pytest.importorskip("psycopg")
 

@@ -21,7 +21,7 @@ from tests.integration.setbacks.conftest import replace_files, stop
 from tests.integration.setbacks.test_readers import next_message
 from tests.integration.setbacks.test_views import TABLE, items_of, listing
 from tests.integration.web.test_feeds import request
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])]
 

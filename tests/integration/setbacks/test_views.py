@@ -13,7 +13,7 @@ from calliope.domain.projections.lineage import Lineage
 from calliope.domain.sql_view import SqlView
 from tests import nats, postgres
 from tests.integration.backups.shop import Bought, buy
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

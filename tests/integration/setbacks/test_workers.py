@@ -12,7 +12,7 @@ from calliope.flow import ManualClock
 from calliope.runtime.setbacks import SetbackError
 from tests import nats, postgres
 from tests.integration.backups.shop import buy
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

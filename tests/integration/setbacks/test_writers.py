@@ -21,7 +21,7 @@ from calliope.domain import (
 )
 from calliope.domain.outbox.relay import Relay
 from tests.integration.backups.shop import Bought, buy
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -1,13 +1,11 @@
 """What the tests of spaces share."""
 
-from collections.abc import Callable
 from pathlib import Path
-
-import anyio
 
 from crdts import ORSet
 from replication import Node, Settings
 from replication.spaces import Hub
+from tests.waiting import until
 
 QUICK = Settings(gossip_interval_seconds=0.05)
 PATIENCE = 60.0
@@ -38,12 +36,6 @@ async def items(node: Node, replicas: int = 1) -> set[str]:
 async def items_at(hub: Hub, space: str) -> set[str]:
     async with hub.space(space) as opened:
         return await items(opened.node)
-
-
-async def until(condition: Callable[[], object]) -> None:
-    with anyio.fail_after(PATIENCE):
-        while not condition():  # noqa: ASYNC110 - the conditions have no event
-            await anyio.sleep(0.01)
 
 
 async def told(caplog, reason: str) -> None:

@@ -15,8 +15,9 @@ from replication.engine.greeting import Greeting
 from replication.spaces import Reader
 from replication.transports.websocket import WebSocketTransport
 from tests.integration.nodes.hostile import forged
-from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in, until
+from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in
 from tests.unit.replication.nodes.test_compression import NOTE, fork_in_a_later_digest, reason_of_the_end
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

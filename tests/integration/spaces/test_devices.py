@@ -28,8 +28,8 @@ from tests.integration.spaces.hubs import (
     items,
     items_at,
     told,
-    until,
 )
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -15,7 +15,8 @@ from calliope import JournalFormatError
 from replication import Node
 from replication.commands.application import application
 from replication.spaces import Device, Registry, SpaceError
-from tests.integration.spaces.hubs import QUICK, add, device, hub_in, items, items_at, told, until
+from tests.integration.spaces.hubs import QUICK, add, device, hub_in, items, items_at, told
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -13,7 +13,8 @@ from crdts import LWWMap, VersionVector
 from replication import wire
 from replication.core.messages import Entries
 from replication.spaces import Hub, Reader, Registry, SpaceError, back_up_hub, restore_space, restores
-from tests.integration.spaces.hubs import PATIENCE, add, device, hub_in, items, items_at, told, until
+from tests.integration.spaces.hubs import PATIENCE, add, device, hub_in, items, items_at, told
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

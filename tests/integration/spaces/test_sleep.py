@@ -22,9 +22,10 @@ from replication.keys.expiry_times import register_of
 from replication.spaces import Reader, open_spaces, reception, sleep
 from replication.spaces import space as space_module
 from replication.spaces.lookups import Lookups
-from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items, items_at, told, until
+from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items, items_at, told
 from tests.integration.spaces.test_devices import Visit, visits
 from tests.integration.spaces.test_web import ADD, asked
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -14,8 +14,9 @@ import trustme
 from replication import Node
 from replication.spaces import Registry
 from tests.asgi_server import uvicorn
-from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, files_in, hub_in, items, told, until
+from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, files_in, hub_in, items, told
 from tests.nginx import nginx
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

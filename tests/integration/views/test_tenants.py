@@ -6,7 +6,6 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Annotated
 
-import anyio
 import pytest
 from sqlalchemy.exc import ProgrammingError
 
@@ -15,6 +14,7 @@ from calliope.domain import Projection, SqlView
 from calliope.personal import Personal
 from tests.integration.views.shop import SALE, WIDER, insert, on_postgres, on_sqlite
 from tests.postgres import new_schema
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -133,8 +133,7 @@ async def test_a_start_during_a_migration_keeps_its_option(shop):
         await migration.exec_driver_sql("ALTER VIEW report SET (security_invoker)")
         tasks.create_task(shop.deploy(SALE, REPORT))
         waiting = "SELECT 1 FROM pg_locks WHERE relation = 'report'::regclass AND NOT granted"
-        while not await shop.sql(waiting):  # noqa: ASYNC110 - only the server knows
-            await anyio.sleep(0.01)
+        await until(lambda: shop.sql(waiting))
     assert await shop.sql(OPTIONS) == [(["security_invoker=true"],)]
 
 

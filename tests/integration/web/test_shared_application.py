@@ -18,7 +18,7 @@ from replication.asgi import SharedNode
 from replication.asgi.election import private_socket
 from tests.asgi_server import WAITING_SECONDS, uvicorn
 from tests.nginx import nginx
-from tests.outboxes import until
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -3,7 +3,6 @@
 import json
 from contextlib import AsyncExitStack
 
-import anyio
 import pytest
 
 from calliope import UnknownEvent, UntypedEvent
@@ -25,6 +24,7 @@ from tests.unit.domain.test_unknown_events import (
     two,
     write,
 )
+from tests.waiting import until
 
 __all__ = ["two"]
 
@@ -79,9 +79,7 @@ async def test_a_running_worker_takes_back_a_view_that_older_code_has_rebuilt(
             if waits:
                 await new.wait_for(await journal.head(), timeout=60)
                 assert await is_whole()
-            with anyio.fail_after(20):
-                while not await is_whole():  # noqa: ASYNC110 - nothing may wait for the view
-                    await anyio.sleep(0.01)
+            await until(is_whole, seconds=20)  # nothing may wait for the view
     assert "Raise the version of the newer projection" in caplog.text
 
 

@@ -18,6 +18,7 @@ from replication.commands.application import application
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered
 from tests.unit.personal.replicas import PATIENCE, agree, emails, envelopes, people
 from tests.unit.personal.test_personal_domain import WELCOMING, Reminded, Welcome
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -36,9 +37,7 @@ async def early(cluster, monkeypatch):
 
 
 async def logged(text, caplog):
-    with anyio.fail_after(PATIENCE):
-        while text not in caplog.text:  # noqa: ASYNC110 - a log has nothing to wait on
-            await anyio.sleep(0.01)
+    await until(lambda: text in caplog.text)
 
 
 @pytest.mark.slow

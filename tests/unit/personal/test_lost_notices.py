@@ -2,7 +2,6 @@
 
 from shutil import copytree, rmtree
 
-import anyio
 import pytest
 
 from calliope.copying import back_up, restore
@@ -10,6 +9,7 @@ from replication.personal import lost_notices
 from replication.transports.memory import MemoryNetwork
 from tests.unit.personal.people import ADA, Registered
 from tests.unit.personal.replicas import PATIENCE, Cluster, emails, people
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
@@ -33,9 +33,7 @@ async def test_the_warning_has_a_remedy_that_reaches_the_other_replica(tmp_path,
         else:
             await restore(tmp_path / "backup", cluster.file("a", "journal"))
         async with cluster.node("a") as a, cluster.node("b", "a") as b:
-            with anyio.fail_after(PATIENCE):
-                while "other replicas keep (1)" not in caplog.text:  # noqa: ASYNC110 - a log has no event
-                    await anyio.sleep(0.01)
+            await until(lambda: "other replicas keep (1)" in caplog.text)
             assert await emails(b, 1) == [ADA]
             await a.journal.forget("ada")
             await a.wait_until_forgotten("ada", timeout=PATIENCE)

@@ -25,8 +25,9 @@ from tests.data.stored.write_shared_snapshots import emails_of
 from tests.unit.personal import replicas as personal
 from tests.unit.personal.people import Registered
 from tests.unit.retention.journals import read, write
-from tests.unit.retention.replicas import PATIENCE, Cluster, Said, agree, chat, chats, entries_in, heard, say
+from tests.unit.retention.replicas import Cluster, Said, agree, chat, chats, entries_in, heard, say
 from tests.unit.retention.snapshots import chats_of
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -244,9 +245,7 @@ async def test_without_its_archive_a_node_serves_members_and_refuses_newcomers(c
             with pytest.raises(ArchiveError, match="with that archive"):
                 await anna.journal.archive(prefix="chat")
         async with cluster.node("new", "anna") as new:
-            with anyio.fail_after(PATIENCE):
-                while "new cannot be served: old replicated events are in archive" not in caplog.text:  # noqa: ASYNC110 - a log wakes no task
-                    await anyio.sleep(0.01)
+            await until(lambda: "new cannot be served: old replicated events are in archive" in caplog.text)
             assert not new.journal.store.vector
 
 

@@ -25,14 +25,9 @@ from calliope.domain.reacting.following import Checkpoint
 from tests.unit.domain.processes.billing import CHECKPOINT, Bill, Office, Ordered, bill
 from tests.unit.domain.scheduling import MINUTE, START, World
 from tests.unit.retention.journals import DAY, Site, numbers, write
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
-
-
-async def until(condition):
-    with anyio.fail_after(120):
-        while not condition():
-            await anyio.lowlevel.checkpoint()
 
 
 async def stored(journal, name, count=1):

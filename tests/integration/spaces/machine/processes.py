@@ -16,7 +16,8 @@ from replication import Node, Replicator
 from replication import node as node_module
 from replication.spaces import Hub, Registry, open_spaces
 from tests.integration.forkserver import FORKING
-from tests.integration.spaces.hubs import PATIENCE, QUICK, add, hub_in, items, until
+from tests.integration.spaces.hubs import PATIENCE, QUICK, add, hub_in, items
+from tests.waiting import until
 
 SETTINGS = replace(QUICK, suspect_after_seconds=0.9)
 

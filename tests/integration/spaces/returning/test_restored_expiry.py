@@ -10,8 +10,9 @@ import pytest
 from crdts import GCounter
 from replication import UnconfirmedExpiryError
 from replication.spaces import Registry
-from tests.integration.spaces.hubs import PATIENCE, until
+from tests.integration.spaces.hubs import PATIENCE
 from tests.integration.spaces.test_restores import Site
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -32,7 +32,7 @@ async def till(hub, tmp_path):
     )
 
 
-async def until(node, condition):
+async def first_status(node, condition):
     return (await node.watch_sync_status().filter(condition).timeout(60).take(1).run_collect())[0]
 
 
@@ -47,16 +47,16 @@ async def test_the_status_follows_the_exchange_and_keeps_its_time_over_an_offlin
             False, False, 1, None, None, "offline", "this node has no address to connect to"
         )
         node.add_peer(hub.address)
-        synced = await until(node, lambda status: status.is_synced)
+        synced = await first_status(node, lambda status: status.is_synced)
         assert synced == SyncStatus(True, True, 0, 0, synced.last_synced_at)
         sent_bytes = node.sent_bytes
         assert (await node.sync_status(), node.sent_bytes) == (synced, sent_bytes)
         node.remove_peer(hub.address)
-        await until(node, lambda status: status.problem == "offline")
+        await first_status(node, lambda status: status.problem == "offline")
         await sell(node)
     with reserved_port() as port:
         async with till(peers=[f"127.0.0.1:{port}"]) as node:
-            status = await until(node, lambda status: status.problem)
+            status = await first_status(node, lambda status: status.problem)
     assert (status.problem, status.entries_to_send, status.last_synced_at) == ("unreachable", 1, synced.last_synced_at)
 
 
@@ -70,18 +70,18 @@ async def test_the_time_is_stored_although_no_caller_asks(till):
 async def test_refusals_are_values(hub, till):
     for secret in ("another secret of sufficient length", None):
         async with till(secret=secret) as node:
-            assert (await until(node, lambda status: status.problem)).problem == "wrong_secret"
+            assert (await first_status(node, lambda status: status.problem)).problem == "wrong_secret"
     async with till() as node:
         await node.sync()
         await hub.registry.revoke("shop", "till")
-        assert (await until(node, lambda status: status.problem)).problem == "revoked"
+        assert (await first_status(node, lambda status: status.problem)).problem == "revoked"
 
 
 async def test_a_full_space_is_the_problem_until_it_takes_the_writes(hub, till):
     await hub.registry.set_limit("shop", 1)
     async with till() as node:
         await sell(node)
-        assert (await until(node, lambda status: status.problem)).problem == "space_full"
+        assert (await first_status(node, lambda status: status.problem)).problem == "space_full"
         await hub.registry.set_limit("shop", 2**30)
         await node.sync(60)
         assert (await node.sync_status()).problem is None

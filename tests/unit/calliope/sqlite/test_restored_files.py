@@ -16,8 +16,9 @@ from calliope.stores.replica.log_state import new_log_id
 from calliope.stores.sqlite.connection import connected
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.stores.sqlite.sessions import SESSIONS, SESSIONS_MAX, session_at
-from tests.outboxes import Placed, until
+from tests.outboxes import Placed
 from tests.unit.calliope.sqlite.test_lost_files import copy_with_backup_api, count_of, delete_all, persist
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.anyio,
@@ -80,8 +81,7 @@ async def test_a_waiting_live_query_gets_the_error(path, tmp_path, read_only, re
     with anyio.fail_after(30):
         async with Journal.open(path, read_only=read_only) as journal, anyio.create_task_group() as tasks:
             tasks.start_soon(follow)
-            while not journal.store.tail.awaited:  # noqa: ASYNC110 - nothing announces it
-                await anyio.sleep(0.01)
+            await until(lambda: journal.store.tail.awaited)
             restore(tmp_path / "backup.db", path)
 
 

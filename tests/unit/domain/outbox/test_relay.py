@@ -13,9 +13,10 @@ from calliope.domain.outbox import table
 from calliope.domain.reacting import leader_election
 from calliope.errors import StorageError
 from calliope.streams.event_stream import system_clock
-from tests.outboxes import Placed, Registered, Shop, numbers, until
+from tests.outboxes import Placed, Registered, Shop, numbers
 from tests.samples import for_each_sample
 from tests.unit.domain.away import AwayStore, journal_on
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -1,9 +1,7 @@
 """Projections in partitions: processes share the streams, and no event is repeated or left out."""
 
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import timedelta
-from inspect import isawaitable
 from typing import Annotated
 
 import anyio
@@ -30,6 +28,7 @@ from calliope.inspection.followers import followers_of
 from calliope.personal import Personal
 from tests.unit.calliope.sqlite.damaged_journals import execute
 from tests.unit.domain.projections.of_numbers import Counted, Failing
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -72,12 +71,6 @@ async def damage_the_second_of_eight(path) -> tuple[int, int]:
         last = await count(journal, range(8))
     execute(path, f"UPDATE event SET payload = x'80' WHERE position = {last - 6}")
     return last - 6, last
-
-
-async def until(condition: Callable[[], Awaitable[object] | object]) -> None:
-    with anyio.fail_after(60):
-        while not (await result if isawaitable(result := condition()) else result):  # noqa: ASYNC110 - any condition
-            await anyio.sleep(0.01)
 
 
 def test_the_partition_of_a_stream_never_changes():

@@ -14,6 +14,7 @@ from replication.keys.states.key_state import KeyState
 from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
 from tests.unit.replication.keys.copies import UNREADABLE, Copy
 from tests.unit.replication.keys.replicators import FaultyStore, Running, new_store, running, send
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -163,11 +164,9 @@ async def test_an_error_of_the_copy_is_visible_and_retried(monkeypatch, caplog):
             await started.catch_up()
         assert isinstance(started.error, OSError)
         with anyio.fail_after(60):
-            while "the copy is full" not in caplog.text:  # noqa: ASYNC110
-                await anyio.sleep(0.001)
+            await until(lambda: "the copy is full" in caplog.text, pause=0.001)
             copy.room = None
-            while started.error is not None:  # noqa: ASYNC110
-                await anyio.sleep(0.001)
+            await until(lambda: started.error is None, pause=0.001)
         assert copy.values.keys() == {"r/1", "r/2", "r/3"}
     with pytest.raises(JournalClosedError):
         await started.catch_up()

@@ -3,7 +3,6 @@
 import json
 import shutil
 
-import anyio
 import pytest
 from aiohttp import ClientSession
 
@@ -17,6 +16,7 @@ from replication.core.settings import Settings
 from replication.http_api.server import serving
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.nodes.test_restored import Noted
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -48,12 +48,6 @@ async def sell(node, *items, replicas=1):
 
 async def sold(node, replicas=1):
     return (await node.replicator.get("sold", ORSet, replicas, LONG)).value
-
-
-async def until(is_true):
-    with anyio.fail_after(LONG):
-        while not is_true():  # noqa: ASYNC110 - these states have no event
-            await anyio.sleep(0.01)
 
 
 async def compact(node):

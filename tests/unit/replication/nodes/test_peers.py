@@ -10,6 +10,7 @@ from replication.core.messages import Digest, Row
 from replication.engine.greeting import OUR_GREETING
 from replication.errors import ConnectionLostError
 from replication.transports.memory import MemoryNetwork
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -51,8 +52,7 @@ async def test_a_peer_is_added_to_a_running_node_and_removed_from_it(network):
         await value_of(a, 1)
         b.remove_peer("a")
         assert b.peer_addresses == ()
-        while b.peers:  # noqa: ASYNC110 - the end of a connection is no event for users
-            await anyio.sleep(0.01)
+        await until(lambda: not b.peers)
         with pytest.raises(ValueError, match="'a' is not among the peers of this node"):
             b.remove_peer("a")
         with pytest.raises(ValueError, match="it is this node itself"):

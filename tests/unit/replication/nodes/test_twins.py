@@ -4,7 +4,6 @@ from collections import deque
 from contextlib import AsyncExitStack
 from itertools import pairwise
 
-import anyio
 import pytest
 
 from crdts import GCounter
@@ -13,6 +12,7 @@ from replication.commands.status import _lines
 from replication.engine.twins import REPORTED_SECONDS, Twins
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.http_api.http_nodes import api_of
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -89,9 +89,7 @@ async def test_nodes_report_twins_that_meet_only_through_others(peers, writes, c
         nodes = {at: await stack.enter_async_context(node_at(network, at, *dialled)) for at, dialled in peers.items()}
         if writes:
             await nodes["worker1"].replicator.update("jobs", GCounter, GCounter.increment)
-        with anyio.fail_after(30):
-            while not all(node.duplicate_ids == ["worker"] for node in nodes.values()):  # noqa: ASYNC110 - no event
-                await anyio.sleep(0.02)
+        await until(lambda: all(node.duplicate_ids == ["worker"] for node in nodes.values()), seconds=30)
         async with api_of(nodes["worker1"]) as api:
             status = {**await api.get("/health"), **await api.get("/members"), "erasures": None, "keys": []}
     [line] = [line for line in _lines(status | {"more_keys": False}) if "two running nodes have this id" in line]

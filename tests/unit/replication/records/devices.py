@@ -14,6 +14,7 @@ from crdts import PNCounter, Text
 from replication import Node, Settings
 from replication.records import Collection, Records
 from replication.transports.memory import MemoryNetwork
+from tests.waiting import until
 
 DUE = date(2027, 1, 4)
 
@@ -118,10 +119,8 @@ class DictTable:
     def records(self) -> dict[str, Any]:
         return {key: record for key, (record, _) in self.rows.items()}
 
-    async def until(self, records: dict[str, Any]) -> None:
-        with anyio.fail_after(60):
-            while self.records != records:  # noqa: ASYNC110 - a plain table
-                await anyio.sleep(0.01)
+    async def until_it_has(self, records: dict[str, Any]) -> None:
+        await until(lambda: self.records == records)
 
     async def stamps(self, after, through):
         await self._connect()

@@ -64,7 +64,7 @@ async def test_a_refused_row_is_named_and_holds_up_no_other(device, remedy):
             await things.delete("bad")
         else:
             table.refused = ()
-        await table.until(await things.find())
+        await table.until_it_has(await things.find())
         await mirror.catch_up()
 
 

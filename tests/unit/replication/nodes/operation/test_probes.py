@@ -11,6 +11,7 @@ from replication import Node, Settings
 from replication.commands.application import application
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.http_api.http_nodes import api, api_of
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -30,14 +31,14 @@ def node_of(network, name, *peers, journal=None):
     return Node(journal or Journal.open("memory://"), transport, replica_id=name, peers=peers, settings=QUICK)
 
 
-async def until(node, reason):
+async def until_readiness(node, reason):
     """Wait until a node is ready, or until it is not ready for a reason."""
-    with anyio.fail_after(30):
-        while True:
-            said = await node.why_not_ready()
-            if reason in said and bool(reason) == bool(said):
-                return
-            await anyio.sleep(0.01)
+
+    async def is_reported():
+        said = await node.why_not_ready()
+        return reason in said and bool(reason) == bool(said)
+
+    await until(is_reported, seconds=30)
 
 
 async def status_of(opened):
@@ -57,16 +58,16 @@ async def test_a_new_node_is_healthy_but_not_ready_until_a_peer_answers():
 
 async def test_the_first_node_is_ready_when_an_address_leads_to_itself(network):
     async with node_of(network, "a", "a", "b", "c") as a:
-        await until(a, "")
+        await until_readiness(a, "")
 
 
 async def test_a_node_is_not_ready_while_it_is_cut_off(network):
     async with node_of(network, "a"), node_of(network, "b", "a") as b:
-        await until(b, "")
+        await until_readiness(b, "")
         network.cut("a", "b")
-        await until(b, "reaches no other member of its cluster, which has 2")
+        await until_readiness(b, "reaches no other member of its cluster, which has 2")
         network.heal()
-        await until(b, "")
+        await until_readiness(b, "")
 
 
 async def test_a_young_node_stays_ready_when_all_other_members_are_removed(network):
@@ -76,7 +77,7 @@ async def test_a_young_node_stays_ready_when_all_other_members_are_removed(netwo
         node_of(network, "a"),
         Node(Journal.open("memory://"), transport, replica_id="b", peers=["a"], settings=patient) as b,
     ):
-        await until(b, "")
+        await until_readiness(b, "")
         await b.remove("a")
         assert await b.why_not_ready() == ""
 
@@ -95,9 +96,9 @@ async def test_a_node_is_not_ready_while_it_lacks_entries(network):
     async with node_of(network, "a") as a:
         await a.replicator.update("n", GCounter, GCounter.increment)
         async with node_of(network, "b", "a", journal=Journal(opened)) as b:
-            await until(b, "it lacks 1 entries")
+            await until_readiness(b, "it lacks 1 entries")
             may_store.set()
-            await until(b, "")
+            await until_readiness(b, "")
             assert (await b.replicator.get("n", GCounter)).value == 1
 
 
@@ -105,7 +106,7 @@ async def test_a_removed_node_fails_both_probes_and_refuses_writes_but_shows_its
     async with node_of(network, "a") as a, node_of(network, "b", "a") as b, api_of(b) as opened:
         await opened.do("n", "GCounter", "increment", 1, replicas=2)
         await a.remove("b")
-        await until(b, "was removed")
+        await until_readiness(b, "was removed")
         for path in ("/health", "/ready"):
             assert (await opened.get(path, 503))["status"] == "removed"
         await opened.do("n", "GCounter", "increment", 1, status=503)
@@ -145,7 +146,7 @@ async def test_two_sides_that_have_removed_each_other_fail_both_probes(network):
         await a.remove("b")
         await b.remove("a")
         network.heal()
-        await until(a, "the cluster is split")
+        await until_readiness(a, "the cluster is split")
         for probe in ("/health", "/ready"):
             answer = await opened.get(probe, 503)
             assert (answer["status"], answer["error"]) == ("split", a.split)

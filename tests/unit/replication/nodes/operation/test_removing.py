@@ -1,12 +1,12 @@
 """Which replica may remove which: none after its own removal, and also old members that a moved journal brings."""
 
-import anyio
 import pytest
 
 from calliope.inspection import remains_of
 from crdts import GCounter
 from replication import Node
 from tests.unit.replication.http_api.http_nodes import api_of, two_apis
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
@@ -51,6 +51,4 @@ async def test_a_namesake_of_a_replica_that_the_old_cluster_removed_says_that_it
         node_in(tmp_path / "shop", "stays", cluster="shop", listen="127.0.0.1:0") as namesake,
         node_in(tmp_path, "moves", cluster="shop", move_from="staging", peers=[namesake.address]),
     ):
-        with anyio.fail_after(30):
-            while "replica stays exchanges no keys" not in caplog.text:  # noqa: ASYNC110 - no event
-                await anyio.sleep(0.02)
+        await until(lambda: "replica stays exchanges no keys" in caplog.text, seconds=30)

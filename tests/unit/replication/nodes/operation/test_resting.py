@@ -1,9 +1,7 @@
 """A node skips gossip rounds while nothing happens."""
 
-from collections.abc import Callable
 from types import SimpleNamespace
 
-import anyio
 import pytest
 
 from calliope import Journal
@@ -14,16 +12,11 @@ from replication.core.messages import Heartbeat, Leave
 from replication.core.replica import MemberReport
 from replication.engine import engine
 from replication.transports.memory import MemoryNetwork
+from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
 SETTINGS = Settings(0.01, suspect_after_seconds=0.2, dead_after_seconds=0.3)
-
-
-async def until(condition: Callable[[], object]) -> None:
-    with anyio.fail_after(60):
-        while not condition():  # noqa: ASYNC110 - no event tells it
-            await anyio.sleep(0.005)
 
 
 async def test_a_write_or_a_peer_ends_the_rest_and_a_dead_peer_begins_it(monkeypatch):

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.architecture.test_readme import PAGES, ROOT
+from tests.architecture.imports import ROOT
+from tests.architecture.pages import PAGES
 
 OTHERS = [ROOT / f"{name}.md" for name in ("ARCHITECTURE", "CONTRIBUTING", "CHANGELOG")]
 

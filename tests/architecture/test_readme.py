@@ -7,17 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.architecture.imports import ROOT
+from tests.architecture.pages import PAGES, examples_in
 from tests.forking import ForkServer
-
-ROOT = Path(__file__).parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-
-
-def examples_in(page: Path) -> list[str]:
-    return re.findall(r"^```python\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
-
-
-BLOCKS = [block for page in PAGES for block in examples_in(page)]
 
 
 def parameters_of(pages: list[Path]) -> list[object]:

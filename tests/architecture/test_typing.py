@@ -2,26 +2,20 @@
 
 import json
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.architecture.test_readme import BLOCKS, ROOT
+from tests.architecture.imports import ROOT
+from tests.architecture.pages import BLOCKS
+from tests.architecture.type_checkers import MYPY_SETTINGS, mistakes_in
 
 USER_CODE = Path(__file__).parent / "typed_user_code.py"
 VIEWS = Path(__file__).parent / "typed_views.py"
 PIPELINES = ROOT / "tests" / "unit" / "flow" / "typed_pipelines.py"
 
-MYPY_SETTINGS = """
-[mypy]
-# Only optional features of other libraries import these. Reading them would take a third of the time.
-[mypy-IPython.*,matplotlib.*,matplotlib_inline.*,numpy.*,pandas.*,PIL.*]
-follow_imports = skip
-follow_imports_for_stubs = True
-"""
 
 WITHOUT_A_TYPE = """
 from calliope import Journal
@@ -63,10 +57,6 @@ def programs(tmp_path: Path) -> Path:
             (tmp_path / f"example_{number}.py").write_text(block)
     (tmp_path / "mistakes.py").write_text(MISTAKES)
     return tmp_path
-
-
-def mistakes_in(report: str) -> set[tuple[str, int]]:
-    return {(Path(file).name, int(line)) for file, line in re.findall(r"(\S+\.py):(\d+):.* error", report)}
 
 
 EXPECTED = {("mistakes.py", number) for number, line in enumerate(MISTAKES.splitlines(), 1) if "# mistake" in line}

@@ -16,9 +16,9 @@ from replication import Node, wire
 from replication.core.messages import Heard, Heartbeat, Piece
 from replication.engine.compression import INFLATED_BYTES_MAX
 from replication.errors import ConnectionLostError
+from tests.integration.spaces.hub_requests import greeted, packed
 from tests.integration.spaces.hubs import add, admitted, hub_in, items
-from tests.integration.spaces.test_compressing_devices import greeted, packed
-from tests.unit.replication.nodes.test_compression import reason_of_the_end
+from tests.unit.replication.nodes.compressed import reason_of_the_end
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow

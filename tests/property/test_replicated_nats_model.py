@@ -1,4 +1,4 @@
-"""The model of `test_replicated_postgres_model` on NATS: one of the three journals is in JetStream, opened twice."""
+"""The model of `replicated_on_postgres.py` on NATS: one of the three journals is in JetStream, opened twice."""
 
 from collections.abc import Iterator
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests import nats
 from tests.property.machines import run_machine
-from tests.property.test_replicated_postgres_model import PostgresReplicatedJournals
+from tests.property.replicated_on_postgres import PostgresReplicatedJournals
 
 
 @pytest.fixture(scope="module")

@@ -4,29 +4,20 @@ from random import Random
 
 import pytest
 
-from crdts import RGA, DWFlag, LWWMap, ORList, RWSet, Text, UndoHistory
-from tests.property.test_undo_order import forget_traces
-from tests.property.test_undo_places import KINDS, Person, concurrent_returns, letters, meet, written
+from crdts import RGA, DWFlag, LWWMap, ORList, RWSet, UndoHistory
+from tests.property.undo_stories import (
+    KINDS,
+    concurrent_returns,
+    edit,
+    forget_traces,
+    letters,
+    meet,
+    story_with_any_delivery,
+    written,
+)
 from tests.scale import scaled
 
 STORIES = [8, pytest.param(scaled(200), marks=pytest.mark.soak)]
-
-
-def edit(random: Random, person: Person, new: list[str]) -> None:
-    """Make one step that changes what is shown."""
-    shown = person.shown
-    action = random.choice(["insert", "replace", "delete", "delete", "clear", "move", "move"]) if shown else "insert"
-    index = random.randrange(len(shown) or 1)
-    with person.history.step():
-        if action == "clear":
-            person.value.clear()
-        elif action == "move" and person.type is not Text and len(shown) > 1:
-            person.edit(lambda value: value.move(*random.sample(range(len(shown)), 2)))
-        elif action != "insert":
-            for _ in shown[index : index + random.randint(1, 3)]:
-                person.edit(lambda value: value.delete(index))
-        if action in ("insert", "replace"):
-            person.insert(index, new)
 
 
 @pytest.mark.parametrize("tidies", [False, True])
@@ -67,23 +58,6 @@ def test_overlapping_deletions_that_are_undone_in_turn_return_once(kind, stories
             missing -= {*some}
             assert person.shown == [letter for letter in text if letter not in missing]
         assert not caplog.records
-
-
-def story_with_any_delivery(random: Random, kind) -> list[Person]:
-    people, _ = written(random, 3, kind, 3)
-    for number in range(24):
-        person = random.choice(people)
-        action = random.choices(["edit", "undo", "redo", "hear", "tidy"], [6, 6, 1, 4, 1])[0]
-        if action == "edit":
-            edit(random, person, letters(20 + 2 * number, 2))
-        elif action == "hear":
-            person.hear(random.choice(people))
-        elif action == "tidy":
-            forget_traces(random, people)
-        else:
-            person.take_back(action)
-    meet(people)
-    return people
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -5,36 +5,20 @@ from random import Random
 
 import pytest
 
-from tests.property.test_undo_places import (
+from tests.property.undo_stories import (
     KINDS,
     Person,
     concurrent_returns,
+    concurrent_story,
+    deletions,
+    forget_traces,
     letters,
     meet,
-    neighbouring_ranges,
     written,
 )
 from tests.scale import scaled
 
 STORIES = [4, pytest.param(scaled(300), marks=pytest.mark.soak)]
-
-
-def deletions(random: Random, kind) -> tuple[list[Person], list[str], list[list[str]]]:
-    """Return people, their text, and what to delete: neighbouring ranges, or letters that are mixed with each other."""
-    people, text = written(random, random.randint(2, 4), kind, 7)
-    count = random.randint(2, 5)
-    if random.random() < 0.7:
-        return people, text, neighbouring_ranges(random, text, count)
-    owners = [random.randrange(count + 1) for _ in text]
-    return people, text, [[each for each, owner in zip(text, owners, strict=True) if owner == n] for n in range(count)]
-
-
-def forget_traces(random: Random, people: list[Person]) -> None:
-    """Let some people forget traces at a stable version. A `tidy` is not delivered yet."""
-    meet(people)
-    version = people[0].value.version
-    for person in people:
-        random.choice([lambda _: None, person.value.tidy, person.value.stabilize])(version)
 
 
 def swapped_in(person: Person, text: list[str]) -> set[tuple[str, str]]:
@@ -55,32 +39,6 @@ def test_undos_one_after_the_other_are_exact_and_quiet_after_tidying(kind, stori
         meet(people)
         assert [person.shown for person in people] == [text] * len(people)
         assert not caplog.records
-
-
-def concurrent_story(random: Random, kind, *, tidies: bool, after_step=lambda people, text: None):
-    """Let people delete, undo and redo with any knowledge of each other, and then undo everything."""
-    people, text, ranges = deletions(random, kind)
-    actions = ["delete"] * len(ranges) + random.choices(["undo", "undo", "redo", "hear", "hear", "tidy"], k=12)
-    random.shuffle(actions)
-    turns = [(random.choice(people), action) for action in actions]
-    turns += random.sample(
-        [(person, action) for person in people for action in ["undo"] * 5 + ["hear"]], 6 * len(people)
-    )
-    has_forgotten = may_guess = False
-    for person, action in [*turns, *[(person, "hear all") for person in people]]:
-        may_guess |= has_forgotten and action in ("delete", "redo")  # this step cannot know the forgotten letters
-        if action == "delete":
-            person.delete(ranges.pop())
-        elif action.startswith("hear"):
-            for other in people if action == "hear all" else [random.choice(people)]:
-                person.hear(other, lambda: after_step(people, text))
-        elif action != "tidy":
-            person.take_back(action)
-        elif tidies:
-            forget_traces(random, people)
-            has_forgotten |= person.shown != text
-        after_step(people, text)
-    return people, text, may_guess
 
 
 @pytest.mark.parametrize("kind", KINDS)

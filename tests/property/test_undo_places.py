@@ -1,97 +1,14 @@
 """Several people delete and undo in one text or list. The model is a plain list in which nothing ever moves."""
 
-from collections import Counter
-from itertools import permutations
 from random import Random
-from typing import Any
 
 import pytest
 
-from crdts import RGA, LWWRegister, ORList, ORMap, Text, UndoHistory
+from crdts import Text
+from tests.property.undo_stories import KINDS, letters, meet, neighbouring_ranges, written
 from tests.scale import scaled
 
 STORIES = [4, pytest.param(scaled(300), marks=pytest.mark.soak)]
-KINDS = [(crdt_type, is_nested) for crdt_type in (Text, RGA, ORList) for is_nested in (False, True)]
-
-
-def letters(first: int, count: int) -> list[str]:
-    return [chr(0x4E00 + number) for number in range(first, first + count)]
-
-
-class Person:
-    def __init__(self, name: str, crdt_type: type[Any], is_nested: bool) -> None:
-        self.type, self.is_nested = crdt_type, is_nested
-        self.value = (ORMap if is_nested else crdt_type)(name)
-        self.history = UndoHistory(self.value)
-        self.log: list[Any] = []
-        self.value.listen(self.log.append)
-        self.returns: list[tuple[str, Any]] = []
-
-    def take_back(self, action: str) -> None:
-        """Undo or redo, and note each letter that returns with the version after that."""
-        before = self.shown
-        getattr(self.history, action)()
-        self.returns += [(letter, self.value.version) for letter in Counter(self.shown) - Counter(before)]
-
-    @property
-    def shown(self) -> list[str]:
-        return list(self.value.value.get("k", ()) if self.is_nested else self.value.value)
-
-    def edit(self, change) -> None:
-        self.value.update("k", self.type, change) if self.is_nested else change(self.value)
-
-    def insert(self, index: int, new: list[str]) -> None:
-        def change(value):
-            if self.type is Text:
-                value.insert(index, "".join(new))
-                return
-            for place, letter in enumerate(new, index):
-                fill = (LWWRegister, lambda item, letter=letter: item.assign(letter))
-                value.insert(place, *(fill if self.type is ORList else [letter]))
-
-        self.edit(change)
-
-    def delete(self, doomed: list[str]) -> None:
-        with self.history.step():
-            for letter in doomed:
-                self.edit(lambda value, index=self.shown.index(letter): value.delete(index))  # noqa: B008 - bound now
-
-    def hear(self, other: "Person", after_each=lambda: None) -> None:
-        for operation in other.log:
-            if operation.counter > self.value.version[operation.replica_id]:
-                self.value.apply(operation)
-                self.log.append(operation)
-                after_each()
-
-
-def concurrent_returns(people: list[Person]) -> set[tuple[str, str]]:
-    """Return the pairs of letters that two undos have brought back without knowing of each other."""
-    pairs = permutations([each for person in people for each in person.returns], 2)
-    return {(a, b) for (a, first), (b, second) in pairs if not (first.descends(second) or second.descends(first))}
-
-
-def meet(people: list[Person]) -> None:
-    for person in people:
-        people[0].hear(person)
-    for person in people:
-        person.hear(people[0])
-
-
-def written(random: Random, count: int, kind: Any, length: int) -> tuple[list[Person], list[str]]:
-    """Return people who have written a text together, in words and single letters at any place, and the text."""
-    people = [Person(name, *kind) for name in random.sample(["ana", "ben", "cai", "dov"], count)]
-    text: list[str] = []
-    while len(text) < length:
-        index, new = random.choice([len(text), random.randint(0, len(text))]), letters(len(text), random.randint(1, 4))
-        random.choice(people).insert(index, new)
-        text[index:index] = new
-        meet(people)
-    return people, text
-
-
-def neighbouring_ranges(random: Random, text: list[str], count: int) -> list[list[str]]:
-    cuts = sorted(random.sample(range(len(text) + 1), count + 1))
-    return random.sample([text[cuts[number] : cuts[number + 1]] for number in range(count)], count)
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -7,7 +7,7 @@ from calliope import StorageFullError
 from crdts import LWWRegister
 from replication.keys.log_stretches import LOG_KEPT_BYTES, STRETCH_BYTES
 from tests.simulation.absence_stories import log_bytes, needs_snapshot
-from tests.simulation.test_kept_keys import add, cart, play
+from tests.simulation.scripts import add, cart, play
 
 pytestmark = pytest.mark.slow
 

@@ -1,5 +1,5 @@
-from tests.contract import test_sqlite_store
+from tests.contract.sqlite_store import SqliteStoreContract
 
 
-class TestSqliteStore(test_sqlite_store.TestSqliteStore):
+class TestSqliteStore(SqliteStoreContract):
     pass

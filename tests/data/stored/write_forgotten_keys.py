@@ -7,7 +7,7 @@ from tempfile import TemporaryDirectory
 
 from crdts import GCounter, ORSet
 from replication import Node
-from tests.integration.nodes.test_forgetting import until_stored
+from tests.integration.nodes.forgetting import until_stored
 
 
 async def write(path: Path) -> None:

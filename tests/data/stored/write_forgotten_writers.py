@@ -25,7 +25,7 @@ def node_on(network: MemoryNetwork, url: Path | str, name: str, *peers: str) -> 
     return Node.open(url, replica_id=name, transport=transport, peers=peers, settings=settings)
 
 
-async def until(node: Node, key: str, crdt_type: type[Crdt], is_so: Callable[[Crdt], bool]) -> None:
+async def until_key(node: Node, key: str, crdt_type: type[Crdt], is_so: Callable[[Crdt], bool]) -> None:
     while not is_so(await node.replicator.get(key, crdt_type)):  # noqa: ASYNC110 - readers are not told
         await asyncio.sleep(0.1)
 
@@ -49,10 +49,10 @@ async def write(folder: Path, url: Path | str) -> None:
             await anna.replicator.update("admins", RWSet, lambda admins: (admins.add("anna"), admins.remove("carl")))
             for key in ("cart", "visits"):
                 await anna.replicator.delete(key)
-            await until(ben, "cart", ORSet, lambda cart: not cart.version)
-            await until(ben, "visits", GCounter, lambda visits: not visits.version)
-            await until(ben, "admins", RWSet, lambda admins: bool(admins.value) and admins.is_tidy)
-            await until(ben, "note", Text, lambda note: len(note.version) <= 2)
+            await until_key(ben, "cart", ORSet, lambda cart: not cart.version)
+            await until_key(ben, "visits", GCounter, lambda visits: not visits.version)
+            await until_key(ben, "admins", RWSet, lambda admins: bool(admins.value) and admins.is_tidy)
+            await until_key(ben, "note", Text, lambda note: len(note.version) <= 2)
             await ben.replicator.update("note", Text, lambda note: note.insert(1, "ta"), replicas=2, timeout=60)
             await ben.replicator.update("visits", GCounter, lambda visits: visits.increment(3))
         async with node_on(network, folder / "carl.db", "carl") as carl:

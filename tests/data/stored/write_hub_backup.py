@@ -7,8 +7,8 @@ from tempfile import TemporaryDirectory
 import anyio
 
 from replication.spaces import back_up_hub, move_out
+from tests.integration.spaces.customers import add_guests
 from tests.integration.spaces.hubs import add, admitted, device, hub_in
-from tests.integration.spaces.test_backups import add_guests
 
 
 async def write(folder: Path) -> None:

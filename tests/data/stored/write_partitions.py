@@ -13,7 +13,7 @@ import anyio
 
 from calliope import Journal
 from tests.unit.domain.projections.of_numbers import Ignored
-from tests.unit.domain.projections.test_partitions import count, mails
+from tests.unit.domain.projections.partitions import count, mails
 
 
 async def write(path: Path) -> None:

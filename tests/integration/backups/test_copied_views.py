@@ -19,9 +19,9 @@ from calliope.inspection.doubts import NOT_CHECKED
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType
 from tests import postgres
-from tests.integration.backups.test_later_views import SignedUpLate, project, sign_up, views_left
+from tests.integration.backups.restores import SignedUpLate, project, sign_up, views_left
+from tests.unit.personal.commands import forget
 from tests.unit.personal.people import opened
-from tests.unit.personal.test_erasures_for_operators import forget
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio

@@ -17,9 +17,8 @@ from calliope.streams import epochs
 from calliope.streams.epochs import begin_epoch, load_epochs
 from calliope.web.feed_ids import REPLACED, id_at, why_stale
 from replication import Node
+from tests.integration.backups.restores import items_in, shared
 from tests.integration.backups.shop import Bought, buy
-from tests.integration.backups.test_repeated_events import shared
-from tests.integration.backups.test_restored_views import items_in
 
 pytestmark = pytest.mark.anyio
 

@@ -1,9 +1,7 @@
 """`remains_of` counts the views that a restored journal has never seen, and the copies of a view."""
 
 import shutil
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
 from urllib.parse import quote
 
 import anyio
@@ -12,36 +10,13 @@ import pytest
 from calliope import Journal
 from calliope.copying import back_up
 from calliope.domain import AtLeastOnce, JournalOffsets, Projection
-from calliope.domain.sql_view import SqlView
 from calliope.inspection import give_up_view, remains_of
-from calliope.personal import Personal
 from calliope.personal.key_store import Key
 from calliope.personal.view_list import ListedView, ViewList
 from tests import postgres
-from tests.integration.backups.test_plain_copies import SAMPLE, restore_unnoted
+from tests.integration.backups.restores import SAMPLE, SignedUpLate, project, restore_unnoted, sign_up, views_left
 
 pytestmark = pytest.mark.anyio
-
-
-@dataclass
-class SignedUpLate:
-    member_id: str
-    email: Annotated[str, Personal("member_id")]
-
-
-async def sign_up(journal: Journal) -> None:
-    await journal.event_stream("people", SignedUpLate).persist(SignedUpLate("17", "ada@example.org"))
-
-
-async def project(journal: Journal, path: Path) -> None:
-    async with SqlView(path, "CREATE TABLE IF NOT EXISTS member (email TEXT)") as view:
-        members = Projection("members", journal, view)
-        members.on(SignedUpLate)(lambda record, rows: rows.write("INSERT INTO member VALUES (:e)", e=record.data.email))
-        await members.catch_up()
-
-
-async def views_left(journal: Journal) -> list[str]:
-    return [each.name for each in (await remains_of(journal, "17")).views]
 
 
 @pytest.mark.parametrize("store", ["sqlite", "postgres", "nats"])

@@ -1,15 +1,13 @@
 """Readers notice a restore of which the journal knows nothing, also if the event at their position was removed."""
 
-import json
 import pickle
 from datetime import UTC, datetime
-from pathlib import Path
 
 import msgspec
 import pytest
 
 from calliope import Condition, ConditionFailedError, Journal, Query
-from calliope.copying import back_up, restore
+from calliope.copying import back_up
 from calliope.domain import InMemory
 from calliope.domain.projections.lineage import Lineage
 from calliope.events.bookmark import Bookmark
@@ -19,22 +17,13 @@ from calliope.retention.same_event import bookmark_at
 from calliope.stores.notes import ids_with
 from calliope.stores.protocol import AppendRequest, StoredSnapshot
 from calliope.stores.record import NewEvent, StoredType, encode_plain
-from calliope.stores.restoring import RESTORED_ID
 from calliope.streams.conditional.notes import Notes
 from calliope.streams.epochs import FIRST
 from calliope.web.feed_ids import REPLACED, id_at, why_stale
+from tests.integration.backups.restores import SAMPLE, items_in, restore_unnoted
 from tests.integration.backups.shop import Bought, buy
-from tests.integration.backups.test_restored_views import items_in
 
 pytestmark = pytest.mark.anyio
-
-SAMPLE = json.loads((Path(__file__).parents[2] / "data/stored/restores-1.json").read_text())
-
-
-async def restore_unnoted(backup: Path, url: str) -> None:
-    await restore(backup, url)
-    async with Journal.open(url) as journal:
-        await journal.store.delete_snapshots(RESTORED_ID, keep=0)
 
 
 @pytest.mark.parametrize("store", ["sqlite", "postgres", "nats"])

@@ -5,14 +5,10 @@ import pytest
 from calliope import Journal
 from calliope.copying import back_up, restore
 from calliope.domain import InMemory
+from tests.integration.backups.restores import items_in, shared
 from tests.integration.backups.shop import Bought, buy
-from tests.integration.backups.test_restored_views import items_in
 
 pytestmark = pytest.mark.anyio
-
-
-def shared(journal):
-    return journal.replicated_event_stream("shared", Bought, replica_id="oslo", follows="journal")
 
 
 @pytest.mark.parametrize("kind", ["plain", "replicated", "deleted"])

@@ -10,23 +10,17 @@ import pytest
 
 from calliope import Journal
 from calliope.copying import back_up, restore
-from calliope.domain import InMemory, Projection
+from calliope.domain import InMemory
 from calliope.domain.projections.lineage import Lineage
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType
 from calliope.stores.restoring import Restore, last_restore
 from examples.demo.postgres_server import postgres_programs
-from tests.integration.backups.shop import Bought, buy
+from tests.integration.backups.restores import items_in
+from tests.integration.backups.shop import buy
 from tests.postgres import new_schema, url_of_schema
 
 pytestmark = pytest.mark.anyio
-
-
-async def items_in(view: InMemory[list[str]], journal: Journal) -> list[str]:
-    projection = Projection("items", journal, view)
-    projection.on(Bought)(lambda record, items: items.append(record.data.item))
-    await projection.catch_up()
-    return view.view
 
 
 @pytest.mark.parametrize("store", ["sqlite", "postgres"])

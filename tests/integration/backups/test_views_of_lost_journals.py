@@ -13,8 +13,7 @@ from calliope.copying import back_up, copy_journal, restore
 from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, Projection
 from calliope.inspection import give_up_view, remains_of, wait_until_forgotten
 from calliope.personal.key_store import Key
-from tests.integration.backups.test_later_views import SignedUpLate, project, sign_up, views_left
-from tests.integration.backups.test_plain_copies import SAMPLE, restore_unnoted
+from tests.integration.backups.restores import SAMPLE, SignedUpLate, project, restore_unnoted, sign_up, views_left
 
 pytestmark = pytest.mark.anyio
 

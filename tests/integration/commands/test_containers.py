@@ -13,7 +13,7 @@ import anyio
 import pytest
 from anyio.abc import SocketAttribute, SocketStream
 
-from tests.integration.commands.test_node_command import PATIENCE_SECONDS, Machine, Service, asked
+from tests.integration.commands.machines import PATIENCE_SECONDS, Machine, Service, asked
 from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from calliope import Journal
-from tests.integration.commands.test_cli import Shell
+from tests.integration.commands.shells import Shell
 
 COLUMNS = ["--stream-column", "order", "--type-column", "activity", "--time-column", "time"]
 LOG = """\

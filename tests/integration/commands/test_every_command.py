@@ -27,7 +27,7 @@ from replication.commands.credentials import access_of
 from replication.commands.output import progress
 from replication.http_api.server import serving
 from replication.spaces.restores import REGISTRY_REMEDY
-from tests.integration.commands.test_parked_command import Invited, run_program
+from tests.integration.commands.invitations import Invited, run_program
 
 USES = {
     "archive": "{} --to old.db --older-than 0s",

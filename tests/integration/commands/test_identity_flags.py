@@ -10,7 +10,7 @@ import pytest
 
 from crdts import GCounter
 from replication import Node
-from tests.integration.commands.test_node_command import PATIENCE_SECONDS, Machine, Service, asked
+from tests.integration.commands.machines import PATIENCE_SECONDS, Machine, Service, asked
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 

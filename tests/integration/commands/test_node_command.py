@@ -1,13 +1,8 @@
 """`calliope node` and `calliope status` as processes: used over HTTP, ended, killed and restarted."""
 
 import json
-import os
-import re
-import select
 import signal
 import ssl
-import subprocess
-import sys
 from collections.abc import Iterator
 from dataclasses import make_dataclass
 from pathlib import Path
@@ -16,84 +11,22 @@ from typing import Any
 import aiohttp
 import anyio
 import pytest
-import trustme
 
 from calliope import Journal, UntypedEvent
 from replication import Node
 from replication.records import File, Records
 from replication.transports.websocket import PATH
+from tests.integration.commands.machines import (
+    PATIENCE_SECONDS,
+    Machine,
+    Service,
+    asked,
+    write_certificate,
+)
 from tests.unit.personal.people import ADA, Registered
 from tests.unit.personal.replicas import emails, people
 
 pytestmark = pytest.mark.event_loops("asyncio")
-
-ROOT = Path(__file__).parents[3]
-COMMAND = [sys.executable, "-m", "replication.cli"]
-PATIENCE_SECONDS = 90
-"""A timeout that only serves to end a hanging test."""
-
-READY = re.compile(r"(\S+) listens (?:at (\S+)|nowhere), HTTP at (http://\S+)\n")
-
-
-class Service:
-    """A running `calliope node`.
-
-    Attributes:
-        process: the process.
-        replica_id: the id that it reports.
-        address: the address for other replicas.
-        url: the URL of its HTTP API.
-    """
-
-    def __init__(self, process: "subprocess.Popen[str]") -> None:
-        self.process = process
-        assert process.stdout is not None
-        ready, _, _ = select.select([process.stdout], [], [], PATIENCE_SECONDS)
-        line = process.stdout.readline() if ready else "it did not say that it is ready\n"
-        found = READY.fullmatch(line)
-        if found is None:
-            process.kill()
-            raise AssertionError(f"{line}{process.communicate()[1]}")
-        self.replica_id, self.address, self.url = found.groups()
-
-    def end(self, number: signal.Signals) -> tuple[int, str]:
-        """Send a signal; return the exit code and the log."""
-        self.process.send_signal(number)
-        logged = self.process.communicate(timeout=PATIENCE_SECONDS)[1]
-        return self.process.returncode, logged
-
-
-class Machine:
-    """Starts processes in a folder, and ends all of them."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        environment = {"PYTHONPATH": str(ROOT), "PATH": os.environ["PATH"], "HOME": str(folder)}
-        self.environment = {**environment, "PYTHONWARNINGS": "error", "COLUMNS": "120"}
-        self.processes: list[subprocess.Popen[str]] = []
-
-    def begin(self, *arguments: str) -> "subprocess.Popen[str]":
-        process = subprocess.Popen(
-            [*COMMAND, *arguments],
-            cwd=self.folder,
-            env=self.environment,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        self.processes.append(process)
-        return process
-
-    def run(self, *arguments: str) -> tuple[int, str, str]:
-        process = self.begin(*arguments)
-        output, errors = process.communicate(timeout=PATIENCE_SECONDS)
-        return process.returncode, output, errors
-
-    def end(self) -> None:
-        for process in self.processes:
-            if process.poll() is None:
-                process.kill()
-            process.communicate()
 
 
 @pytest.fixture
@@ -163,23 +96,6 @@ async def test_two_nodes_are_driven_over_http_ended_killed_and_started_again(mac
     ]
     assert lines[3] == 'key  cart  ORSet  ["milk"]'
     assert berlin.end(signal.SIGINT)[0] == 130
-
-
-def write_certificate(folder: Path) -> None:
-    """Write a certificate for the loopback interface, its key, and the certificate of the authority."""
-    authority = trustme.CA()
-    authority.cert_pem.write_to_path(folder / "ca.pem")
-    issued = authority.issue_cert("127.0.0.1")
-    issued.private_key_pem.write_to_path(folder / "key.pem")
-    issued.cert_chain_pems[0].write_to_path(folder / "certificate.pem")
-
-
-async def asked(request: Any) -> Any:
-    """Return the response to a request."""
-    async with request as response:
-        content = await response.json()
-        assert response.status == 200, content
-        return content
 
 
 async def first_event(feed: aiohttp.ClientResponse) -> Any:

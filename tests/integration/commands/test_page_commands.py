@@ -26,7 +26,7 @@ from calliope.domain import (
 )
 from calliope.domain.jobs.events import JobFailed
 from calliope.inspection import jobs
-from tests.integration.commands.test_parked_command import calliope
+from tests.integration.commands.invitations import calliope
 
 
 @dataclass(frozen=True)

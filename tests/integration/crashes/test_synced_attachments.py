@@ -11,7 +11,7 @@ import pytest
 
 from replication.records import Records
 from tests.integration.crashes.system_calls import has_strace, traced
-from tests.integration.crashes.test_synced_files import CALLS, done, unsynced_after_steps
+from tests.integration.crashes.unsynced import CALLS, done, unsynced_after_steps
 from tests.integration.files.machine.processes import Job
 from tests.integration.spaces.hubs import PATIENCE, admitted, device, hub_in
 

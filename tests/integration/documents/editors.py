@@ -10,7 +10,10 @@ import anyio
 import pycrdt
 from pycrdt import Doc, Text
 
+from calliope import Journal
 from calliope.runtime.background_tasks import owned
+from calliope.web.documents import Documents
+from calliope.web.documents.encoding import block
 
 PATIENCE_SECONDS = 60.0
 
@@ -135,3 +138,23 @@ async def append(documents, letters: str, name="plan") -> None:
     async with documents.edit(name) as doc:
         text = doc.get("text", type=Text)
         text += letters
+
+
+async def take(notes, update):
+    async with notes.edit("plan") as doc:
+        doc.apply_update(update)
+
+
+def embed(value: bytes) -> bytes:
+    return b"\1\1\7\0\5\1\4text" + block(value) + b"\0"
+
+
+def as_asked(scope, name):
+    return scope["query_string"].decode() or None
+
+
+@asynccontextmanager
+async def running(url="memory://", access=as_asked, **options):
+    documents = Documents(lambda: Journal.open(url, durability="relaxed"), access=access, **options)
+    async with documents.running():
+        yield documents

@@ -10,8 +10,7 @@ from pycrdt import Array, Doc, Map, Text, UndoManager, XmlElement, XmlFragment, 
 
 from calliope import Journal
 from calliope.web.documents import DocumentError, Documents
-from tests.integration.documents.editors import append, text_of
-from tests.integration.documents.test_edits import embed, take
+from tests.integration.documents.editors import append, embed, take, text_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -12,7 +12,7 @@ from calliope.web.documents.encoding import block, clocks_in
 from calliope.web.documents.restoring import way_back
 from replication import Node
 from replication.http_api.keys.documents import NodeDocuments
-from tests.integration.documents.editors import append, editor, framed, text_of
+from tests.integration.documents.editors import append, editor, embed, framed, take, text_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -32,15 +32,6 @@ async def anywhere(request):
 async def change(notes, function):
     async with notes.edit("plan") as doc:
         function(doc.get("text", type=Text))
-
-
-async def take(notes, update):
-    async with notes.edit("plan") as doc:
-        doc.apply_update(update)
-
-
-def embed(value: bytes) -> bytes:
-    return b"\1\1\7\0\5\1\4text" + block(value) + b"\0"
 
 
 WRONG = {

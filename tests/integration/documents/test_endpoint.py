@@ -1,7 +1,5 @@
 """`Documents` as an ASGI application: editors, rights, presence and bad input."""
 
-from contextlib import asynccontextmanager
-
 import anyio
 import pytest
 from pycrdt import Doc, Map, Text, write_var_uint
@@ -9,23 +7,12 @@ from pycrdt import Doc, Map, Text, write_var_uint
 from calliope import Journal, StorageError
 from calliope.web.documents import DocumentError, Documents, connection, document
 from calliope.web.documents.journal_shelf import JournalShelf
-from tests.integration.documents.editors import append, editor, framed, text_of
+from tests.integration.documents.editors import append, as_asked, editor, framed, running, text_of
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
 PRESENCE_ID = "calliope:document-presence:plan"
-
-
-def as_asked(scope, name):
-    return scope["query_string"].decode() or None
-
-
-@asynccontextmanager
-async def running(url="memory://", access=as_asked, **options):
-    documents = Documents(lambda: Journal.open(url, durability="relaxed"), access=access, **options)
-    async with documents.running():
-        yield documents
 
 
 async def test_editors_and_python_see_each_others_changes():

@@ -10,8 +10,7 @@ from starlette.applications import Starlette
 from calliope import Journal
 from calliope.runtime.background_tasks import owned
 from calliope.web.documents import Documents, connection, document, messages, outbox, pieces
-from tests.integration.documents.editors import PATIENCE_SECONDS, append, editor, framed
-from tests.integration.documents.test_endpoint import running
+from tests.integration.documents.editors import PATIENCE_SECONDS, append, editor, framed, running
 
 pytestmark = pytest.mark.anyio
 

@@ -16,8 +16,8 @@ from calliope.domain import Loaded, PartitionsError
 from tests import nats, postgres
 from tests.integration.domain.mailing import mails
 from tests.unit.domain.accounts import Account, accounts
-from tests.unit.domain.projections import test_partitions
-from tests.unit.domain.projections.test_partitions import count
+from tests.unit.domain.projections import partitions
+from tests.unit.domain.projections.partitions import count
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -67,7 +67,7 @@ async def test_stored_partitions_continue(tmp_path):
     path.write_bytes(gzip.decompress(sample.read_bytes()))
     async with Journal.open(path) as journal:
         with pytest.raises(PartitionsError):
-            await test_partitions.mails(journal, sent, 1).catch_up()
-        await test_partitions.mails(journal, sent).catch_up()
+            await partitions.mails(journal, sent, 1).catch_up()
+        await partitions.mails(journal, sent).catch_up()
         assert await accounts(journal).load("new", position=1) == Loaded(Account(), 0)  # no whole stream was removed
     assert sorted(sent) == [4, 5, 6, 7]

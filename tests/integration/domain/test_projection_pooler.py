@@ -10,9 +10,9 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from calliope import Journal
 from calliope.domain import ProjectionError
 from calliope.domain.sql_view import SqlView
-from tests.integration.domain.test_projection_postgres import NUMBER, PATIENCE_SECONDS, inserting, numbers, persist
-from tests.integration.postgres.test_pooler import LEFT_IN_SESSION, SESSIONS
-from tests.integration.postgres.test_settings import database
+from tests.integration.domain.numbers_in_postgres import NUMBER, PATIENCE_SECONDS, inserting, numbers, persist
+from tests.integration.postgres.databases import database
+from tests.integration.postgres.statements import LEFT_IN_SESSION, SESSIONS
 from tests.pgbouncer import in_each_session, pgbouncer
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]

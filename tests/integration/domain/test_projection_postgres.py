@@ -2,39 +2,35 @@
 
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from dataclasses import dataclass
 
 import anyio
 import pytest
 from sqlalchemy import Column, Integer, MetaData, Table
 from sqlalchemy.ext.asyncio import AsyncEngine
 
-from calliope import Journal, RecordedEvent, event
+from calliope import Journal, RecordedEvent
 from calliope.domain import Projection, ProjectionError
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
 from calliope.domain.views.engines.postgres import schema_beside
+from tests.integration.domain.numbers_in_postgres import (
+    INSERT,
+    NUMBER,
+    PATIENCE_SECONDS,
+    Counted,
+    inserting,
+    numbers,
+    persist,
+)
 from tests.integration.domain.view_engines import DRIVERS, engine_for, engine_in_new_schema, with_driver
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
-PATIENCE_SECONDS = 60.0
 
-NUMBER = (
-    "CREATE TABLE IF NOT EXISTS number (id SERIAL PRIMARY KEY, n INTEGER NOT NULL,"
-    " d INTEGER GENERATED ALWAYS AS (n * 2) STORED)"
-)
 NOTE = (
     "CREATE OR REPLACE FUNCTION note() RETURNS trigger LANGUAGE plpgsql"
     " AS $$ BEGIN INSERT INTO log VALUES (new.n); RETURN new; END $$"
 )
-INSERT = "INSERT INTO number (n) VALUES (:n)"
-
-
-@event("projection-postgres-test-counted")
-@dataclass(frozen=True)
-class Counted:
-    n: int
 
 
 @pytest.fixture(params=DRIVERS)
@@ -52,25 +48,6 @@ async def engine(url: str) -> AsyncIterator[AsyncEngine]:
 async def journal() -> AsyncIterator[Journal]:
     async with Journal.open("memory://") as journal:
         yield journal
-
-
-def inserting(journal: Journal, view: SqlView, statement: str = INSERT, batch: int = 50) -> Projection[SqlTransaction]:
-    projection = Projection("numbers", journal, view, batch=batch)
-
-    @projection.on(Counted)
-    def counted(record: RecordedEvent[Counted], rows: SqlTransaction) -> None:
-        rows.write(statement, n=record.data.n)
-
-    return projection
-
-
-async def persist(journal: Journal, *numbers: int) -> int:
-    reply = await journal.event_stream("a", Counted).persist([Counted(n) for n in numbers])
-    return reply.position
-
-
-async def numbers(view: SqlView) -> list[int]:
-    return [row.n for row in await view.fetch("SELECT n FROM number ORDER BY id")]
 
 
 async def schema_of(engine: AsyncEngine) -> str:

@@ -12,7 +12,7 @@ from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.domain.sql_view import SqlView
 from calliope.inspection.followers import followers_of
 from replication.commands import lag
-from tests.integration.commands.test_parked_command import calliope
+from tests.integration.commands.invitations import calliope
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

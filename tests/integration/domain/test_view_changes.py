@@ -3,55 +3,19 @@
 import asyncio
 
 import pytest
-from sqlalchemy import JSON, Computed, ForeignKey, event, text, update
+from sqlalchemy import text, update
 from sqlalchemy.dialects.sqlite import insert
 from sqlalchemy.exc import InvalidRequestError
-from sqlalchemy.ext.asyncio import AsyncAttrs
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
+from sqlalchemy.orm import Session
 
 from calliope.domain import Outbox, ProjectionParkedError
-from tests.integration.domain import test_view_objects
-from tests.integration.domain.test_view_objects import Step, on_sqlite, run
+from tests.integration.domain.boxes import LOG, RAISE, TRIGGER, Box, Stamp, listen, pack
+from tests.integration.domain.boxes import view as view
+from tests.integration.domain.view_steps import Step, on_sqlite, run
+from tests.integration.domain.view_steps import club as club
+from tests.integration.domain.view_steps import server as server
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
-
-server, club = test_view_objects.server, test_view_objects.club
-
-RAISE = "UPDATE box SET n = n + 10"
-TRIGGER = f"CREATE TRIGGER IF NOT EXISTS counted AFTER INSERT ON log BEGIN {RAISE}; END"
-LOG = "CREATE TABLE IF NOT EXISTS log (n INTEGER)"
-
-
-class Base(AsyncAttrs, DeclarativeBase):
-    pass
-
-
-class Box(Base):
-    __tablename__ = "box"
-    id: Mapped[int] = mapped_column(primary_key=True)
-    outer_id = mapped_column(ForeignKey("box.id", ondelete="SET NULL"))
-    n: Mapped[int] = mapped_column(default=0)
-    twice: Mapped[int] = mapped_column(Computed("2 * n", persisted=True))
-    tags = mapped_column(JSON, default=list)
-    notes = mapped_column(JSON, default=list, deferred=True)
-    boxes: Mapped[list["Box"]] = relationship()
-    stamps: Mapped[list["Stamp"]] = relationship(lazy="joined")
-
-
-class Stamp(Base):
-    __tablename__ = "stamp"
-    id: Mapped[int] = mapped_column(primary_key=True)
-    box_id = mapped_column(ForeignKey("box.id"))
-
-
-@pytest.fixture
-async def view(club):
-    async with club.view(Box, Stamp, LOG) as view:
-        yield view
-
-
-def pack(rows):
-    rows.add(Box(id=1, boxes=[Box(id=2, boxes=[Box(id=3, stamps=[Stamp(), Stamp()])])]))
 
 
 async def test_changes_within_awaited_values_are_stored(club, view):
@@ -174,11 +138,6 @@ async def test_objects_and_statements_on_the_connection_keep_their_order(club, v
     await run(club, view, pack, count)
     box = await view.get(Box, 1)
     assert (box.n, box.tags) == (33, [1, 12, 23])
-
-
-def listen(request, *listener):
-    event.listen(*listener)
-    request.addfinalizer(lambda: event.remove(*listener))
 
 
 @on_sqlite

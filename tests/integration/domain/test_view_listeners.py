@@ -14,7 +14,7 @@ from sqlalchemy.orm.attributes import flag_modified
 
 from calliope import Journal
 from calliope.domain import ProjectionParkedError, SqlView
-from tests.integration.reaching.test_costs import order, sales
+from tests.integration.reaching.orders import order, sales
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -11,16 +11,16 @@ from sqlalchemy.util import await_only
 
 from calliope import StorageError
 from calliope.domain.sql_view import SqlView
-from tests.integration.domain import test_view_objects
+from tests.integration.domain import view_steps
 from tests.integration.domain.clubs import MEMBERS
 from tests.integration.domain.shop_classes import CLASSES, Order
-from tests.integration.domain.test_view_objects import on_postgres, place, run
-from tests.integration.domain.test_view_tables import NUMBERS
+from tests.integration.domain.view_steps import NUMBERS, on_postgres, place, run
+from tests.integration.domain.view_steps import server as server
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-server = test_view_objects.server
-plain_club = test_view_objects.club
+
+plain_club = view_steps.club
 
 COUNT = text("SELECT count(*) FROM member")
 

@@ -2,7 +2,6 @@
 
 import enum
 from contextlib import suppress
-from dataclasses import dataclass
 
 import anyio
 import pytest
@@ -11,56 +10,22 @@ from sqlalchemy.exc import IntegrityError, InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncAttrs
 from sqlalchemy.orm import DeclarativeBase, Mapped, MappedAsDataclass, joinedload, mapped_column, relationship
 
-from calliope import Backoff
 from calliope.domain import Projection, ProjectionParkedError
 from calliope.domain.sql_view import SqlView
-from tests.integration.domain.clubs import Joined, opened_club
+from tests.integration.domain.clubs import Joined
 from tests.integration.domain.shop_classes import CLASSES, Account, Label, Line, Order, Status
-from tests.integration.domain.view_engines import DRIVERS, new_database, with_driver
+from tests.integration.domain.view_engines import new_database
+from tests.integration.domain.view_steps import club as club
+from tests.integration.domain.view_steps import on_postgres, on_sqlite, place, run, stepping
+from tests.integration.domain.view_steps import server as server
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
-
-on_sqlite = pytest.mark.parametrize("server", ["sqlite"], indirect=True)
-on_postgres = pytest.mark.parametrize("server", DRIVERS, indirect=True)
-
-
-@dataclass
-class Step:
-    number: int
-
-
-@pytest.fixture(params=["sqlite", *DRIVERS])
-def server(request):
-    return None if request.param == "sqlite" else with_driver(request.getfixturevalue("postgres_url"), request.param)
-
-
-@pytest.fixture
-async def club(tmp_path, server):
-    async with opened_club(tmp_path, server) as club:
-        yield club
 
 
 @pytest.fixture
 async def view(club):
     async with club.view(*CLASSES) as view:
         yield view
-
-
-async def stepping(club, view, *steps, **settings):
-    """Return a projection that calls one function for each event, all in one batch."""
-    projection = Projection("orders", club.journal, view, attempts=1, backoff=Backoff(0, 0), **settings)
-    projection.on(Step)(lambda record, rows: steps[record.data.number](rows))
-    if await club.journal.head() == 0:
-        await club.journal.event_stream("steps", Step).persist([Step(number) for number in range(len(steps))])
-    return projection
-
-
-async def run(club, view, *steps, **settings):
-    await (await stepping(club, view, *steps, **settings)).catch_up()
-
-
-def place(rows):
-    rows.add(Order(id="a", lines=[Line(sku="tea")]))
 
 
 async def test_objects_are_stored_read_and_rebuilt(club, view):

@@ -6,14 +6,14 @@ from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.orm import DeclarativeBase, column_property, relationship
 
 from calliope.domain import ProjectionParkedError
-from tests.integration.domain import test_view_changes
-from tests.integration.domain.test_view_changes import RAISE, TRIGGER, Box, Stamp, pack
-from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run
+from tests.integration.domain.boxes import RAISE, TRIGGER, Box, Stamp, pack
+from tests.integration.domain.boxes import view as view
+from tests.integration.domain.view_steps import club as club
+from tests.integration.domain.view_steps import on_postgres, on_sqlite, run
+from tests.integration.domain.view_steps import server as server
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-server = test_view_changes.server
-club, view = test_view_changes.club, test_view_changes.view
 
 NOTE = "INSERT INTO log VALUES (1)"
 

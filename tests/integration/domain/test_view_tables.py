@@ -25,15 +25,23 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column, re
 
 from calliope.domain import Projection, ProjectionError, ProjectionParkedError, SqlView
 from calliope.domain.views.engines.engine import transaction
-from tests.integration.domain import test_view_objects
-from tests.integration.domain.test_view_objects import Step, on_postgres, on_sqlite, run, stepping
+from tests.integration.domain.view_steps import (
+    ADD,
+    NUMBERS,
+    Step,
+    adding,
+    numbers,
+    on_postgres,
+    on_sqlite,
+    run,
+    stepping,
+)
+from tests.integration.domain.view_steps import club as club
+from tests.integration.domain.view_steps import server as server
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-server, club = test_view_objects.server, test_view_objects.club
 
-NUMBERS = "CREATE TABLE IF NOT EXISTS number (n INTEGER PRIMARY KEY)"
-ADD = "INSERT INTO number VALUES (:n)"
 NOTES = "CREATE TABLE IF NOT EXISTS note (n INTEGER REFERENCES number ON DELETE CASCADE)"
 
 
@@ -74,18 +82,6 @@ class Coach(Person):
 
 def found(rows):
     rows.add(Team(id=1, address=Address("Bonn"), people=[Coach(id=1, years=3)]))
-
-
-def adding(*numbers):
-    def add(rows):
-        for n in numbers:
-            rows.write(ADD, n=n)
-
-    return add
-
-
-async def numbers(view):
-    return [row.n for row in await view.fetch("SELECT n FROM number ORDER BY n")]
 
 
 async def test_the_database_cascades_a_deletion_between_classes(club, caplog):

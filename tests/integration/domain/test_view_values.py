@@ -16,13 +16,13 @@ from sqlalchemy import JSON, DateTime, Numeric, PickleType, Text, TypeDecorator,
 from sqlalchemy.dialects.postgresql import JSONB
 from sqlalchemy.orm import DeclarativeBase, Mapped, composite, mapped_column
 
-from tests.integration.domain import test_view_objects
-from tests.integration.domain.test_view_changes import listen
-from tests.integration.domain.test_view_objects import on_postgres, on_sqlite, run
+from tests.integration.domain.boxes import listen
+from tests.integration.domain.view_steps import club as club
+from tests.integration.domain.view_steps import on_postgres, on_sqlite, run
+from tests.integration.domain.view_steps import server as server
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
-server, club = test_view_objects.server, test_view_objects.club
 
 PLAIN, GOLD = object(), object()
 

@@ -9,8 +9,7 @@ import pytest
 from calliope.domain.reacting.outages import is_outage
 from replication import FileUnavailableError, QuorumTimeoutError
 from replication.engine.files.folder import FileFolder
-from tests.integration.files.test_backups import command
-from tests.integration.files.vans import attached, content, van
+from tests.integration.files.vans import attached, command, content, van
 from tests.integration.spaces.hubs import PATIENCE, admitted, hub_in
 from tests.samples import for_each_sample
 

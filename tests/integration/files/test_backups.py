@@ -12,17 +12,15 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-import anyio
 import pytest
-from click.testing import CliRunner
 
 from calliope.copying import CopyError, CopyRefusedError, back_up, restore
 from calliope.stores.replica.record_files import FOLDER_FACT
 from replication import Node
-from replication.commands.application import application
 from replication.records import File, Records
 from replication.spaces import Registry, back_up_hub, move_in, move_out, restore_hub, restore_space
 from replication.spaces.backups import saving
+from tests.integration.files.vans import command
 from tests.integration.spaces.hubs import add, admitted, device, hub_in
 from tests.samples import for_each_sample
 from tests.waiting import until
@@ -69,12 +67,6 @@ async def attach_at(hub, name: str, repeats: int = 1) -> Path:
 async def photos_at(hub) -> set[bytes]:
     async with hub.space("acme") as acme:
         return await photos(acme.node)
-
-
-async def command(line: str, code: int = 0) -> str:
-    result = await anyio.to_thread.run_sync(CliRunner().invoke, application, line)
-    assert result.exit_code == code, result.output
-    return result.output
 
 
 def damage(file: Path) -> None:

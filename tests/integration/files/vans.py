@@ -5,7 +5,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
+import anyio
+from click.testing import CliRunner
+
 from replication import Node
+from replication.commands.application import application
 from replication.records import File, Records
 from tests.integration.spaces.hubs import QUICK
 
@@ -51,3 +55,9 @@ def damage(folder: Path, file: File) -> None:
     (path,) = folder.rglob(file.id)
     path.unlink()
     path.write_bytes(bytes(file.size))
+
+
+async def command(line: str, code: int = 0) -> str:
+    result = await anyio.to_thread.run_sync(CliRunner().invoke, application, line)
+    assert result.exit_code == code, result.output
+    return result.output

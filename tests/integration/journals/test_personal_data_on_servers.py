@@ -13,10 +13,9 @@ from calliope.domain.sql_view import SqlView
 from calliope.inspection import lost_keys, remains_of
 from replication import Node
 from tests import nats, postgres
+from tests.unit.personal.addresses import TABLE, Addresses, addresses, book
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, files_with, opened
 from tests.unit.personal.replicas import emails, has_forgotten, people
-from tests.unit.personal.test_personal_snapshots import Addresses, book
-from tests.unit.personal.test_personal_views import TABLE, addresses
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

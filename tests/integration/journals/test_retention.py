@@ -22,10 +22,9 @@ from replication.transports.memory import MemoryNetwork
 from tests import nats, postgres
 from tests.integration.journals.archiving import RULES
 from tests.unit.domain.accounts import Account, Deposit, accounts
-from tests.unit.retention.journals import DAY, Site, read, write
+from tests.unit.retention.histories import mixed_history
+from tests.unit.retention.journals import DAY, Site, amounts_in, read, write
 from tests.unit.retention.replicas import QUICK, Cluster, Said, agree, chat, entries_in, heard, say
-from tests.unit.retention.test_removing_events import mixed_history
-from tests.unit.retention.test_states_after_removal import amounts_in
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -5,10 +5,7 @@ Each folder in `tests/data/stored` has the name of a commit, and was written by 
 
 import gzip
 import json
-import subprocess
-import tarfile
-from collections.abc import Iterator
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing
 from decimal import Decimal
 from pathlib import Path
 
@@ -23,42 +20,12 @@ from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from calliope.verification import verify_journal
 from replication import Node
-from tests import nats, postgres
-from tests.data.stored.write_samples import POSTGRES_PROGRAMS, Deposited, Opened
+from tests.data.stored.write_samples import Deposited, Opened
+from tests.integration.journals.sample_journals import nats_urls, postgres_urls, sqlite_urls
 from tests.marks import reboot
-
-STORED = Path(__file__).parents[2] / "data" / "stored"
+from tests.samples import STORED
 
 VERSIONS = sorted(folder.name for folder in STORED.iterdir() if (folder / "crdts.json").exists())
-
-
-@contextmanager
-def sqlite_urls(sample: Path, folder: Path) -> Iterator[tuple[str, str]]:
-    with tarfile.open(sample / "sqlite.tar.gz") as archive:
-        archive.extractall(folder, filter="data")
-    yield f"{folder}/journal.db", f"{folder}/node.db"
-
-
-@contextmanager
-def postgres_urls(sample: Path, folder: Path) -> Iterator[tuple[str, str]]:
-    with postgres.own_server() as server:
-        dump = gzip.decompress((sample / "postgres.sql.gz").read_bytes())
-        subprocess.run(
-            [POSTGRES_PROGRAMS / "psql", "--quiet", "--set=ON_ERROR_STOP=1", server.url],
-            input=dump,
-            check=True,
-            stdout=subprocess.DEVNULL,
-        )
-        mark = "&" if "?" in server.url else "?"
-        yield f"{server.url}{mark}schema=journal", f"{server.url}{mark}schema=node"
-
-
-@contextmanager
-def nats_urls(sample: Path, folder: Path) -> Iterator[tuple[str, str]]:
-    with tarfile.open(sample / "nats.tar.gz") as archive:
-        archive.extractall(folder, filter="data")
-    with nats.own_server(jetstream=None, more=f'jetstream {{ store_dir: "{folder}" }}') as server:
-        yield f"{server.url}/journal", f"{server.url}/node"
 
 
 @pytest.mark.anyio

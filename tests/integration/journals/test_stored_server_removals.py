@@ -10,7 +10,8 @@ from calliope.stores.postgres import PostgresStore
 from calliope.stores.record import Selection
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
-from tests.integration.journals.test_stored_samples import STORED, nats_urls, postgres_urls
+from tests.integration.journals.sample_journals import nats_urls, postgres_urls
+from tests.samples import STORED
 from tests.searches import LEFT, check_searches
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]

@@ -14,32 +14,22 @@ from calliope.copying import back_up, copy_journal
 from calliope.domain import Projection, SqlView
 from calliope.domain.projections.erasures.reports import database_reports, erasure_reports
 from calliope.inspection import remains_of
-from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.testing.log_entries import operations
 from tests.integration.backups.shop import Bought, buy, mails
-from tests.integration.nats.server_requests import PATIENCE_SECONDS
-from tests.integration.nats.test_losses import asked
-from tests.integration.setbacks.test_in_place import saved_streams
-from tests.integration.setbacks.test_personal_data import Enrolled, enrol
+from tests.integration.nats.accepted_losses import name as name
+from tests.integration.nats.accepted_losses import patient_closing as patient_closing
+from tests.integration.nats.server_requests import asked_jetstream
+from tests.integration.setbacks.programs import Enrolled, enrol
+from tests.integration.setbacks.saved_streams import saved_streams
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
 
-@pytest.fixture
-def name(url):
-    return NatsAddress.parse(url).name
-
-
-@pytest.fixture(autouse=True)
-def patient_closing(monkeypatch):
-    monkeypatch.setattr("calliope.stores.nats.mark.CLOSING_SECONDS", PATIENCE_SECONDS)
-
-
 async def purge(running, name, note="m"):
-    await asked(running, f"STREAM.PURGE.{name}_notes", filter=f"calliope.{name}.n.{note}")
+    await asked_jetstream(running, f"STREAM.PURGE.{name}_notes", filter=f"calliope.{name}.n.{note}")
 
 
 async def mail_after_backup(running, name, url):
@@ -241,7 +231,7 @@ async def test_the_log_completes_earlier_commits_after_any_loss(running, name, u
             *[subjects.of_event_id(each, "once", "replicated") for each in "cd"],
             subjects.versions.of("d"),
         ):
-            await asked(running, f"STREAM.PURGE.{name}_notes", filter=subject)
+            await asked_jetstream(running, f"STREAM.PURGE.{name}_notes", filter=subject)
     async with Journal.open(url) as journal:
         assert [each.data.item async for each in journal.records(event_type=Bought)] == list("abcd")
         await write(journal, "abcd")

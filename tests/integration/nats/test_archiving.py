@@ -17,7 +17,8 @@ from calliope.stores.replica.archiving import ArchivedLog
 from crdts import GCounter
 from replication.transports.memory import MemoryNetwork
 from tests import nats
-from tests.integration.journals.test_stored_samples import STORED, nats_urls
+from tests.integration.journals.sample_journals import nats_urls
+from tests.samples import STORED
 from tests.unit.retention.journals import write
 from tests.unit.retention.replicas import Cluster, agree, entries_in, heard, say
 

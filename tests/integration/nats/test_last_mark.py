@@ -10,8 +10,8 @@ from calliope import Journal
 from calliope.stores.nats.client.connection import NatsConnection
 from calliope.stores.nats.mark import NatsMark
 from tests.integration.backups.shop import buy
-from tests.integration.nats.test_accepted_losses import name, patient_closing
-from tests.integration.nats.test_losses import asked
+from tests.integration.nats.accepted_losses import name, patient_closing
+from tests.integration.nats.server_requests import asked_jetstream
 from tests.waiting import until
 
 __all__ = ["name", "patient_closing"]
@@ -37,7 +37,7 @@ async def test_a_journal_that_closes_while_it_writes_its_mark_completes_that(run
         async with Journal.open(url) as journal:
             await buy(journal, "tea")
             await until(has_begun.is_set)
-    last = partial(asked, running, f"STREAM.MSG.GET.{name}_notes")
+    last = partial(asked_jetstream, running, f"STREAM.MSG.GET.{name}_notes")
     assert ["message" in await last(last_by_subj=f"calliope.{name}.n.{note}") for note in "mw"] == [True, True]
 
 
@@ -50,7 +50,9 @@ async def test_a_mark_that_fails_is_written_again(running, name, url, monkeypatc
         return False
 
     async def has_witness():
-        return "message" in await asked(running, f"STREAM.MSG.GET.{name}_notes", last_by_subj=f"calliope.{name}.n.w")
+        return "message" in await asked_jetstream(
+            running, f"STREAM.MSG.GET.{name}_notes", last_by_subj=f"calliope.{name}.n.w"
+        )
 
     has_failed, publish = threading.Event(), NatsConnection.publish_unrepeated
     monkeypatch.setattr(NatsConnection, "publish_unrepeated", fail)

@@ -1,9 +1,7 @@
 """The NATS store when the server's disk loses data: damage, a power cut, and how a journal reports it."""
 
 import asyncio
-import json
 import shutil
-from typing import Any
 
 import msgspec
 import nats
@@ -13,7 +11,7 @@ from calliope import CorruptJournalError, CorruptRecordError, Journal, UntypedEv
 from calliope.copying import copy_journal
 from calliope.stores.nats.subjects import NatsSubjects
 from crdts import VersionVector
-from tests.integration.nats.server_requests import PATIENCE_SECONDS
+from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked_jetstream
 from tests.nats import OwnServer, new_journal, url_of_journal
 from tests.waiting import until
 
@@ -178,7 +176,7 @@ async def test_events_that_a_server_drops_after_a_crash_are_reported_as_lost(
         with pytest.raises(CorruptJournalError):
             await copy_journal(journal, copy)
         subject = str(raised.value).rsplit("--subject=", 1)[1].split()[0]
-        await asked(running, f"STREAM.PURGE.{name}_notes", filter=subject)  # what the command does
+        await asked_jetstream(running, f"STREAM.PURGE.{name}_notes", filter=subject)  # what the command does
         assert await read(journal) == (list(range(damaged)), False)
         await journal.event_stream("new", UntypedEvent).persist(happened(10))
         assert await read(journal) == ([*range(damaged), 10], False)
@@ -230,7 +228,9 @@ async def test_a_mirror_is_not_asked_for_events(running: OwnServer, name: str, u
         await write_ten(journal)
         subject = NatsSubjects(name).streams.of("a")
         for part, mirror in (("part", {"name": name, "filter_subject": subject}), ("late", {"name": name})):
-            created = await asked(running, f"STREAM.CREATE.{name}_{part}", name=f"{name}_{part}", mirror=mirror)
+            created = await asked_jetstream(
+                running, f"STREAM.CREATE.{name}_{part}", name=f"{name}_{part}", mirror=mirror
+            )
             assert created["config"]["mirror_direct"]
         await mirrors_answer(running, name)
         for _ in range(15):
@@ -238,7 +238,7 @@ async def test_a_mirror_is_not_asked_for_events(running: OwnServer, name: str, u
             assert await read(journal, "b") == ([1, 3, 5, 7, 9], False)
             assert await journal.event_stream("b", UntypedEvent).version() == 5
         for part in ("part", "late"):
-            await asked(running, f"STREAM.DELETE.{name}_{part}")
+            await asked_jetstream(running, f"STREAM.DELETE.{name}_{part}")
 
 
 async def mirrors_answer(running: OwnServer, name: str) -> None:
@@ -250,16 +250,6 @@ async def mirrors_answer(running: OwnServer, name: str) -> None:
             answer = await client.request(f"$JS.API.DIRECT.GET.{name}", b'{"seq": 1}', timeout=PATIENCE_SECONDS)
             names.add((answer.headers or {}).get("Nats-Stream", ""))
     await client.close()
-
-
-async def asked(running: OwnServer, what: str, **question: object) -> dict[str, Any]:
-    """Send a request to JetStream's API."""
-    client = await nats.connect(running.url, connect_timeout=round(PATIENCE_SECONDS))
-    try:
-        answer = await client.request(f"$JS.API.{what}", json.dumps(question).encode(), timeout=PATIENCE_SECONDS)
-        return dict(json.loads(answer.data))
-    finally:
-        await client.close()
 
 
 async def test_a_read_keeps_its_limit_if_a_message_arrives_meanwhile(url: str, monkeypatch: pytest.MonkeyPatch) -> None:

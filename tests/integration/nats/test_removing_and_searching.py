@@ -22,8 +22,7 @@ from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from calliope.testing.search_contract import backwards
 from calliope.testing.snapshot_contract import snapshot_of
-from tests.integration.nats.server_requests import PATIENCE_SECONDS
-from tests.integration.nats.test_losses import asked
+from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked_jetstream
 from tests.nats import OwnServer, new_journal, url_of_journal
 from tests.searches import LEFT, RARE, check_searches, live_a_day, write_haystack
 
@@ -57,18 +56,18 @@ async def summarise(store: NatsStore) -> None:
 
 async def notes(running: OwnServer, name: str) -> Counter[str]:
     """Count the notes by the letter of their kind."""
-    state = (await asked(running, f"STREAM.INFO.{name}_notes", subjects_filter=">"))["state"]
+    state = (await asked_jetstream(running, f"STREAM.INFO.{name}_notes", subjects_filter=">"))["state"]
     return Counter(subject.split(".")[3] for subject in state.get("subjects", ()))
 
 
 async def test_the_format_changes_with_the_first_removed_event(running: OwnServer, name: str, store: NatsStore) -> None:
-    config = (await asked(running, f"STREAM.INFO.{name}"))["config"]
-    await asked(running, f"STREAM.UPDATE.{name}", **config | {"description": "ours"})
+    config = (await asked_jetstream(running, f"STREAM.INFO.{name}"))["config"]
+    await asked_jetstream(running, f"STREAM.UPDATE.{name}", **config | {"description": "ours"})
     await write_haystack(store, 8)
     await summarise(store)
     for through, form in ((0, "1"), (1, "2")):
         await store.remove_events("parked", through=through)
-        config = (await asked(running, f"STREAM.INFO.{name}"))["config"]
+        config = (await asked_jetstream(running, f"STREAM.INFO.{name}"))["config"]
         assert (config["metadata"]["calliope.format"], config["description"]) == (form, "ours")
 
 
@@ -81,7 +80,7 @@ async def test_no_kind_of_note_grows_when_old_events_are_removed(
         await live_a_day(store, day, kept_days=kept)
         await summarise(store)
     assert await notes(running, name) <= Counter(i=4 * kept, s=kept, r=1, m=1, w=1, g=2 * gaps.LEVELS, b=kept // 2 + 2)
-    assert (await asked(running, f"STREAM.INFO.{name}"))["state"]["messages"] == 4 * kept + 1
+    assert (await asked_jetstream(running, f"STREAM.INFO.{name}"))["state"]["messages"] == 4 * kept + 1
     assert len(await everything(store, LEFT)) == len(await backwards(store, LEFT)) == 4 * kept + 1
 
 
@@ -89,7 +88,7 @@ async def test_a_lost_message_next_to_removed_ones_is_damage(running: OwnServer,
     for _ in range(12):
         await store.append(append_of("a"))
     await store.remove_events("a", through=9)
-    await asked(running, f"STREAM.PURGE.{name}", seq=11)
+    await asked_jetstream(running, f"STREAM.PURGE.{name}", seq=11)
     reads = everything(store, LEFT), backwards(store, LEFT), store.read_stream("a", after=9, limit=9)
     assert list(map(type, await asyncio.gather(*reads, return_exceptions=True))) == [CorruptRecordError] * 3
 
@@ -178,7 +177,7 @@ async def test_a_search_reads_few_blocks_once_they_were_summarised_in_the_backgr
     monkeypatch.setattr(Raw, "checked", counted)
     await check_searches(store, log)
     assert len(read) == 2 * 8 + 2  # the blocks with a match, and the incomplete last one
-    await asked(running, f"STREAM.PURGE.{name}_notes", filter=f"calliope.{name}.n.b.0.3")
+    await asked_jetstream(running, f"STREAM.PURGE.{name}_notes", filter=f"calliope.{name}.n.b.0.3")
     await check_searches(store, log)
 
 
@@ -199,7 +198,7 @@ async def test_summaries_of_lost_messages_do_not_hide_new_events(
     shutil.rmtree(events)
     shutil.copytree(tmp_path / "synced", events)
     running.start()
-    await asked(running, f"STREAM.PURGE.{name}_notes", filter=f"calliope.{name}.n.m")
+    await asked_jetstream(running, f"STREAM.PURGE.{name}_notes", filter=f"calliope.{name}.n.m")
     async with aclosing(await NatsStore.open(url)) as store:
         log += await write_haystack(store, 24)
         await check_searches(store, log)
@@ -212,13 +211,13 @@ async def restore_with(running: OwnServer, name: str, **settings: object) -> Non
     async with await nats.connect(running.url, connect_timeout=round(PATIENCE_SECONDS)) as client:
         delivered, chunks = await client.subscribe("backup"), []
         await client.flush(round(PATIENCE_SECONDS))
-        backup = await asked(running, f"STREAM.SNAPSHOT.{name}", deliver_subject="backup")
+        backup = await asked_jetstream(running, f"STREAM.SNAPSHOT.{name}", deliver_subject="backup")
         while (chunk := await delivered.next_msg(PATIENCE_SECONDS)).data:
             chunks.append(chunk.data)
             if chunk.reply:
                 await chunk.respond(b"")
-        await asked(running, f"STREAM.DELETE.{name}")
-        begun = await asked(
+        await asked_jetstream(running, f"STREAM.DELETE.{name}")
+        begun = await asked_jetstream(
             running, f"STREAM.RESTORE.{name}", config=backup["config"] | settings, state=backup["state"]
         )
         for data in (*chunks, b""):
@@ -230,8 +229,8 @@ async def test_a_journal_that_denies_purges_removes_events_only_after_the_docume
     running: OwnServer, name: str, url: str
 ) -> None:
     async with aclosing(await NatsStore.open(url)) as store:
-        config = (await asked(running, f"STREAM.INFO.{name}"))["config"]
-        await asked(running, f"STREAM.UPDATE.{name}", **config | {"deny_purge": True})
+        config = (await asked_jetstream(running, f"STREAM.INFO.{name}"))["config"]
+        await asked_jetstream(running, f"STREAM.UPDATE.{name}", **config | {"deny_purge": True})
         log = await write_haystack(store, 8)
         with pytest.raises(JournalFormatError, match=r"has deny_purge.* nothing was removed"):
             await store.delete_stream("parked")

@@ -17,9 +17,8 @@ from calliope.testing.log_entries import whole_log
 from tests.integration.forkserver import FORKING
 from tests.integration.nats.replica_scribe import STREAMS, main
 from tests.integration.nodes.journal_clerks import clerks
-from tests.integration.nodes.node_processes import converged, replica_processes
+from tests.integration.nodes.node_processes import check_nothing_lost_nothing_twice, converged, replica_processes
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, heard, written_while_killed
-from tests.integration.nodes.test_killed import check_nothing_lost_nothing_twice
 from tests.nats import new_journal, own_cluster, own_server, url_of_journal
 
 pytestmark = pytest.mark.soak

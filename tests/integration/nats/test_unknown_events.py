@@ -3,7 +3,7 @@
 import pytest
 
 from calliope import Journal
-from tests.unit.domain.test_unknown_events import check_selection
+from tests.unit.domain.unknown_events import check_selection
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -144,3 +144,21 @@ def converged(replicas: Sequence[ReplicaProcess]) -> dict[str, Any]:
         assert sorted(other.pop("events")) == sorted(first["events"])
         assert other == {name: fact for name, fact in first.items() if name != "events"}
     return first
+
+
+def check_nothing_lost_nothing_twice(held: dict[str, Any], replicas: Sequence[ReplicaProcess]) -> None:
+    """Each run wrote one thing after the other, so at most one of each kind may be there without an acknowledgement."""
+    acknowledged: Counter[tuple[str, str]] = Counter()
+    for replica in replicas:
+        acknowledged.update(replica.acknowledged)
+    runs = [run for replica in replicas for run in replica.runs]
+    for run in runs:
+        counted, promised = held["counts"].get(f"count {run}", 0), acknowledged["count", run]
+        assert promised <= counted <= promised + 1, run
+    promised = sum(acknowledged["total", run] for run in runs)
+    assert promised <= held["counts"]["count"] <= promised + len(runs)
+    for kind, names in (("element", held["sets"]["elements"]), ("event", held["events"])):
+        promised_names = {name for promised_kind, name in acknowledged if promised_kind == kind}
+        assert len(names) == len(set(names)), f"an {kind} is there twice"
+        assert promised_names <= set(names), f"an acknowledged {kind} is lost"
+        assert len(set(names) - promised_names) <= len(runs)

@@ -5,35 +5,20 @@ majority of the others still works, and no caller is told that all replicas hold
 """
 
 import time
-from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from random import Random
-from typing import Any
 
 import pytest
 
-from tests.integration.nodes.node_processes import ReplicaProcess, converged, replica_processes
+from tests.integration.nodes.node_processes import (
+    ReplicaProcess,
+    check_nothing_lost_nothing_twice,
+    converged,
+    replica_processes,
+)
 
 WHOLE_CLUSTER = ("berlin", "lisbon", "paris")
-
-
-def check_nothing_lost_nothing_twice(held: dict[str, Any], replicas: Sequence[ReplicaProcess]) -> None:
-    """Each run wrote one thing after the other, so at most one of each kind may be there without an acknowledgement."""
-    acknowledged: Counter[tuple[str, str]] = Counter()
-    for replica in replicas:
-        acknowledged.update(replica.acknowledged)
-    runs = [run for replica in replicas for run in replica.runs]
-    for run in runs:
-        counted, promised = held["counts"].get(f"count {run}", 0), acknowledged["count", run]
-        assert promised <= counted <= promised + 1, run
-    promised = sum(acknowledged["total", run] for run in runs)
-    assert promised <= held["counts"]["count"] <= promised + len(runs)
-    for kind, names in (("element", held["sets"]["elements"]), ("event", held["events"])):
-        promised_names = {name for promised_kind, name in acknowledged if promised_kind == kind}
-        assert len(names) == len(set(names)), f"an {kind} is there twice"
-        assert promised_names <= set(names), f"an acknowledged {kind} is lost"
-        assert len(set(names) - promised_names) <= len(runs)
 
 
 def check_quorums(survivors: Sequence[ReplicaProcess], element: str) -> None:

@@ -9,7 +9,7 @@ import pytest
 from psycopg2.extensions import parse_dsn
 
 from tests import postgres
-from tests.integration.outbox.test_connections import ROOT
+from tests.integration.outbox.connections import ROOT
 
 ORDERS = """
 from dataclasses import dataclass

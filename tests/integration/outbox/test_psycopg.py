@@ -7,8 +7,7 @@ import psycopg
 import pytest
 
 from calliope.domain import Outbox, OutboxError
-from tests.integration.outbox import test_connections
-from tests.integration.outbox.test_connections import ROOT, relayed, use, use_async
+from tests.integration.outbox.connections import ROOT, check_async_sqlalchemy, check_sqlalchemy, relayed, use, use_async
 from tests.outboxes import Placed
 from tests.postgres import url_of_schema
 
@@ -29,9 +28,9 @@ async def test_psycopg(postgres_url, table):
     assert await relayed(outbox, postgres_url) == [0, 2, 0, 2, 9]
 
 
-@pytest.mark.parametrize("check", [test_connections.test_sqlalchemy, test_connections.test_async_sqlalchemy])
+@pytest.mark.parametrize("check", [check_sqlalchemy, check_async_sqlalchemy])
 async def test_sqlalchemy_with_psycopg(postgres_url, table, check):
-    await check((postgres_url.replace("postgresql://", "postgresql+psycopg://"), Outbox(Placed, table=table)))
+    await check(postgres_url.replace("postgresql://", "postgresql+psycopg://"), Outbox(Placed, table=table))
 
 
 FORKING = """

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.domain.outbox.test_lost_databases import shop_at
+from tests.unit.domain.outbox.shops import shop_at
 
 DJANGO = """
 import os, shutil, sys

@@ -26,7 +26,7 @@ from tests.by_type import (
     random_request,
     use_small_parts,
 )
-from tests.integration.postgres.test_removing_and_searching import of
+from tests.integration.postgres.statements import value_of
 from tests.searches import check_searches
 from tests.waiting import until
 
@@ -56,7 +56,7 @@ async def store(url: str, log: list[StoredRecord]) -> AsyncIterator[PostgresStor
 
 
 async def until_indexed(url: str, position: int = 400) -> None:
-    await until(lambda: of(url, f"SELECT {END}") >= position // PART)
+    await until(lambda: value_of(url, f"SELECT {END}") >= position // PART)
 
 
 async def test_a_rare_type_takes_two_statements_and_only_its_rows(
@@ -94,13 +94,13 @@ async def test_roles_of_an_older_journal_search_before_and_after_the_index_is_ad
     url: str, log: list[StoredRecord]
 ) -> None:
     role = PostgresAddress.parse(url).schema
-    of(url, f"DROP TABLE event_by_type; CREATE ROLE {role}; GRANT USAGE ON SCHEMA {role} TO {role}")
-    of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA {role} TO {role}")
+    value_of(url, f"DROP TABLE event_by_type; CREATE ROLE {role}; GRANT USAGE ON SCHEMA {role} TO {role}")
+    value_of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA {role} TO {role}")
     as_role = f"{url}&options=-c%20role%3D{role}"
     async with aclosing(await PostgresStore.open(as_role)) as store:
         await check_searches(store, log, [RARE_TYPE])
         await (await PostgresStore.open(url)).aclose()
-        of(url, "DELETE FROM event_by_type")
+        value_of(url, "DELETE FROM event_by_type")
         async with aclosing(await PostgresStore.open(as_role)):
             await until_indexed(url)
         await check_searches(store, log, [RARE_TYPE])
@@ -108,8 +108,8 @@ async def test_roles_of_an_older_journal_search_before_and_after_the_index_is_ad
 
 async def test_a_role_without_rights_on_the_index_searches_and_removes(url: str, store: PostgresStore) -> None:
     role = PostgresAddress.parse(url).schema
-    of(url, f"CREATE ROLE {role}; GRANT USAGE ON SCHEMA {role} TO {role}")
-    of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA {role} TO {role}; REVOKE ALL ON event_by_type FROM {role}")
+    value_of(url, f"CREATE ROLE {role}; GRANT USAGE ON SCHEMA {role} TO {role}")
+    value_of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA {role} TO {role}; REVOKE ALL ON event_by_type FROM {role}")
     async with aclosing(await PostgresStore.open(f"{url}&options=-c%20role%3D{role}")) as limited:
         assert await limited.delete_stream("s-0")
         for each in (limited, store):
@@ -117,17 +117,17 @@ async def test_a_role_without_rights_on_the_index_searches_and_removes(url: str,
 
 
 async def test_the_index_is_built_while_a_writer_holds_the_journal(url: str, log: list[StoredRecord]) -> None:
-    of(url, "DELETE FROM event_by_type")
+    value_of(url, "DELETE FROM event_by_type")
     address = PostgresAddress.parse(url)
     with address.connect() as writer, address.connect() as connection, writer.transaction():
         writer.execute("SELECT FROM journal FOR UPDATE; LOCK event IN ROW EXCLUSIVE MODE")
         index = PostgresReader(connection).type_index
         assert sum(iter(lambda: index.write_next(len(log)), False)) == 10
-    assert of(url, f"SELECT {END}") == 400 // PART
+    assert value_of(url, f"SELECT {END}") == 400 // PART
 
 
 async def test_a_row_with_damaged_types_is_reported_by_a_search(url: str, log: list[StoredRecord]) -> None:
-    of(url, "DELETE FROM event_by_type; UPDATE event SET types = '\\xc1' WHERE position = 150")
+    value_of(url, "DELETE FROM event_by_type; UPDATE event SET types = '\\xc1' WHERE position = 150")
     async with aclosing(await PostgresStore.open(url)) as store:
         await until_indexed(url)
         with pytest.raises(CorruptRecordError, match="150"):
@@ -136,7 +136,7 @@ async def test_a_row_with_damaged_types_is_reported_by_a_search(url: str, log: l
 
 async def test_entries_are_deleted_with_the_last_row_of_their_part(url: str, store: PostgresStore) -> None:
     assert await store.delete_stream("s-0")
-    assert of(url, "SELECT min(part) FROM event_by_type") == 200 // PART
+    assert value_of(url, "SELECT min(part) FROM event_by_type") == 200 // PART
 
 
 @pytest.mark.parametrize("seed", range(2))

@@ -16,24 +16,14 @@ from calliope.stores.postgres.listener import PostgresListener
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from replication import Node
-from tests.integration.postgres.statements import PATIENCE_SECONDS
-from tests.integration.postgres.test_recovery import suspend_log_writer
-from tests.integration.postgres.test_settings import database, happened, values
+from tests.integration.postgres.databases import database, happened, values
+from tests.integration.postgres.statements import LEFT_IN_SESSION, PATIENCE_SECONDS, SESSIONS, suspend_log_writer
 from tests.pgbouncer import in_each_session, pgbouncer
 from tests.postgres import new_schema, own_server, url_of_schema
 from tests.unit.personal.people import ADA, GRACE, Happened, Registered
 from tests.waiting import block_until
 
 pytestmark = pytest.mark.anyio
-
-SESSIONS = 3
-
-LEFT_IN_SESSION = (
-    "SELECT name FROM pg_settings WHERE source = 'session' AND name NOT IN ('application_name', 'client_encoding')"
-    " UNION ALL SELECT statement FROM pg_prepared_statements UNION ALL SELECT pg_listening_channels()"
-    " UNION ALL SELECT locktype FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
-    " UNION ALL SELECT relname FROM pg_class WHERE relnamespace = pg_my_temp_schema()"
-)
 
 
 @pytest.fixture

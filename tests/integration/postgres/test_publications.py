@@ -12,7 +12,7 @@ from calliope import Journal, StorageError, event
 from calliope.domain import Outbox, Projection
 from calliope.domain.sql_view import SqlView
 from calliope.personal.postgres_keys import PostgresKeys
-from tests.integration.postgres.test_removing_and_searching import of
+from tests.integration.postgres.statements import value_of
 from tests.postgres import OwnServer, own_server
 
 pytestmark = pytest.mark.anyio
@@ -58,13 +58,13 @@ async def older_journal(url: str) -> str:
     """Make a journal as earlier releases did, and return the URL of a role that may write to it."""
     async with Journal.open(url):
         role = f"role_{secrets.token_hex(4)}"
-    of(url, f"{AS_EARLIER_RELEASES}; CREATE ROLE {role}; GRANT USAGE ON SCHEMA calliope TO {role}")
-    of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA calliope TO {role}")
+    value_of(url, f"{AS_EARLIER_RELEASES}; CREATE ROLE {role}; GRANT USAGE ON SCHEMA calliope TO {role}")
+    value_of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA calliope TO {role}")
     return f"{url}&options=-c%20role%3D{role}"
 
 
 async def test_every_table_of_every_part_has_a_replica_identity(url: str, caplog: pytest.LogCaptureFixture) -> None:
-    of(url, PUBLISH)
+    value_of(url, PUBLISH)
     outbox = Outbox(Happened)
     with psycopg.connect(url) as connection:
         outbox.create_table(connection)
@@ -88,7 +88,7 @@ async def test_every_table_of_every_part_has_a_replica_identity(url: str, caplog
 async def test_the_owner_gives_existing_tables_their_identity(url: str, caplog: pytest.LogCaptureFixture) -> None:
     await older_journal(url)
     PostgresKeys(url).close()
-    of(url, f"ALTER TABLE calliope_keys.format REPLICA IDENTITY DEFAULT; {PUBLISH}")
+    value_of(url, f"ALTER TABLE calliope_keys.format REPLICA IDENTITY DEFAULT; {PUBLISH}")
     async with Journal.open(url, read_only=True):
         pass
     with closing(PostgresKeys(url)):
@@ -103,20 +103,20 @@ async def test_another_role_is_told_the_statements(url: str, caplog: pytest.LogC
     async with Journal.open(as_role) as journal:
         await write(journal)
         assert not caplog.records
-        of(url, PUBLISH)
+        value_of(url, PUBLISH)
         with pytest.raises(StorageError, match=r"nothing was written.*ALTER TABLE journal REPLICA IDENTITY FULL"):
             await write(journal)
     async with Journal.open(as_role) as journal:
         remedies = [message.partition("not own it. Run as its owner: ")[2] for message in caplog.messages]
         assert remedies == [f"ALTER TABLE calliope.{table} REPLICA IDENTITY FULL" for table in ("journal", "replica")]
         for message in caplog.messages:
-            of(url, message.rpartition(": ")[2])
+            value_of(url, message.rpartition(": ")[2])
         await write(journal)
 
 
 async def test_opening_does_not_wait_for_a_dump(url: str, caplog: pytest.LogCaptureFixture) -> None:
     await older_journal(url)
-    of(url, PUBLISH)
+    value_of(url, PUBLISH)
     with psycopg.connect(url) as dump:
         dump.execute("LOCK calliope.journal IN ACCESS SHARE MODE")
         async with Journal.open(url):
@@ -128,22 +128,24 @@ async def test_opening_does_not_wait_for_a_dump(url: str, caplog: pytest.LogCapt
 
 async def test_an_older_journal_opens_where_all_changes_of_tables_are_forbidden(url: str) -> None:
     await older_journal(url)
-    of(url, "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''no DDL''; END'")
-    of(url, "DROP TABLE event_by_type; CREATE EVENT TRIGGER frozen ON ddl_command_start EXECUTE FUNCTION refuse()")
+    value_of(url, "CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''no DDL''; END'")
+    value_of(
+        url, "DROP TABLE event_by_type; CREATE EVENT TRIGGER frozen ON ddl_command_start EXECUTE FUNCTION refuse()"
+    )
     async with Journal.open(url) as journal:
         await write(journal)
-    assert of(url, "SELECT to_regclass('event_by_type')") is None
+    assert value_of(url, "SELECT to_regclass('event_by_type')") is None
 
 
 async def test_a_published_view_table_without_a_key_is_named(url: str, caplog: pytest.LogCaptureFixture) -> None:
     tables = ['CREATE TABLE IF NOT EXISTS "Loose" (n int)', "CREATE TABLE IF NOT EXISTS keyed (n int PRIMARY KEY)"]
     async with SqlView(url, *tables):
         assert not caplog.records
-    of(url, f"CREATE TABLE public.of_the_application (n int); {PUBLISH}")
+    value_of(url, f"CREATE TABLE public.of_the_application (n int); {PUBLISH}")
     async with SqlView(url, *tables):
         (message,) = caplog.messages
     assert message.endswith('run: ALTER TABLE public."Loose" REPLICA IDENTITY FULL')
-    of(url, message.rpartition(": ")[2])
+    value_of(url, message.rpartition(": ")[2])
     async with SqlView(url, *tables):
         assert caplog.messages == [message]
 
@@ -162,14 +164,14 @@ async def test_a_table_that_would_stop_a_subscriber_is_left_to_the_operator(
         server.stop()
         server.start()
         await older_journal(url)
-        of(url, f"DROP TABLE event_by_type; CREATE PUBLICATION everything FOR {published}")
-        of(url, "SELECT pg_create_logical_replication_slot('subscriber', 'pgoutput')")
+        value_of(url, f"DROP TABLE event_by_type; CREATE PUBLICATION everything FOR {published}")
+        value_of(url, "SELECT pg_create_logical_replication_slot('subscriber', 'pgoutput')")
         async with Journal.open(url) as journal:
             await write(journal)
-        assert of(url, "SELECT to_regclass('event_by_type') IS NOT NULL") == is_added
+        assert value_of(url, "SELECT to_regclass('event_by_type') IS NOT NULL") == is_added
         assert len(caplog.messages) == (0 if is_added else 1)
         for message in caplog.messages:
-            of(url, message.rpartition(": ")[2])
+            value_of(url, message.rpartition(": ")[2])
         caplog.clear()
         async with Journal.open(url):
             assert not caplog.records

@@ -1,12 +1,10 @@
 """The PostgreSQL store after failed transactions, and after servers were unavailable, replaced or lost data."""
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 import anyio
 import anyio.to_thread
-import psutil
 import psycopg
 import pytest
 from psycopg.conninfo import conninfo_to_dict
@@ -16,6 +14,7 @@ from calliope.stores.postgres.client import address
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.connection import AnsweringConnection
 from crdts import VersionVector
+from tests.integration.postgres.statements import suspend_log_writer
 from tests.postgres import OwnServer, new_schema, own_server, url_of_schema
 from tests.waiting import until
 
@@ -173,22 +172,6 @@ async def test_a_journal_is_read_on_a_standby_and_written_once_that_is_promoted(
                 await other.event_stream("a", UntypedEvent).persist(happened(3))
     assert seen[0] == happened(1)
     assert sorted(event.data for event in seen) == [1, 2, 3]
-
-
-def suspend_log_writer(url: str) -> None:
-    """Suspend the process that writes a server's log in the background, so that a crash certainly loses something."""
-    state = "SELECT pid, wait_event FROM pg_stat_activity WHERE backend_type = 'walwriter'"
-    with psycopg.connect(url, autocommit=True) as server:
-        while True:
-            for process_id, _ in server.execute(state).fetchall():
-                writer = psutil.Process(process_id)
-                writer.suspend()
-                while writer.status() != psutil.STATUS_STOPPED:
-                    time.sleep(0.001)
-                if str(server.execute(state).fetchall()[0][1]).lower() == "walwritermain":  # it holds no lock
-                    return
-                writer.resume()
-            time.sleep(0.01)
 
 
 async def test_after_a_crash_a_relaxed_journal_only_lacks_its_last_events(running: OwnServer) -> None:

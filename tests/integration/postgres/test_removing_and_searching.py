@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing
-from typing import Any
 
 import pytest
 
@@ -19,6 +18,7 @@ from calliope.stores.record import Selection
 from calliope.testing.everything import everything
 from calliope.testing.requests import PAYLOAD, append_of
 from calliope.testing.search_contract import backwards
+from tests.integration.postgres.statements import value_of
 from tests.postgres import new_schema, url_of_schema
 from tests.searches import LEFT, RARE, check_searches, live_a_day, write_haystack
 from tests.waiting import until
@@ -42,25 +42,18 @@ async def store(url: str) -> AsyncIterator[PostgresStore]:
         yield opened
 
 
-def of(url: str, statement: str) -> Any:
-    """Run a statement without the store, and return its first value."""
-    with PostgresAddress.parse(url).connect() as connection:
-        cursor = connection.execute(statement.encode())
-        return cursor.fetchall()[0][0] if cursor.description else None
-
-
 async def until_summarised(url: str) -> None:
     unsummarized = "SELECT head - (SELECT coalesce(max(last), 0) FROM event_summary) FROM journal"
-    await until(lambda: of(url, unsummarized) <= 16, seconds=300)
+    await until(lambda: value_of(url, unsummarized) <= 16, seconds=300)
 
 
 async def test_the_format_changes_with_the_first_removed_event(url: str, store: PostgresStore) -> None:
     await write_haystack(store, 8)
     await store.remove_events("parked", through=0)
     await store.delete_stream("unknown")
-    assert of(url, "SELECT format FROM journal") == 2
+    assert value_of(url, "SELECT format FROM journal") == 2
     await store.remove_events("parked", through=1)
-    assert of(url, "SELECT format FROM journal") == 3
+    assert value_of(url, "SELECT format FROM journal") == 3
 
 
 @pytest.mark.parametrize(("days", "kept"), [(20, 2), pytest.param(90, 30, marks=pytest.mark.soak)])
@@ -70,8 +63,8 @@ async def test_no_table_grows_when_old_events_are_removed(url: str, store: Postg
         await live_a_day(store, day, kept_days=kept)
     rows = {"event": 4 * kept + 1, "event_key": 4 * kept, "event_tag": 4 * kept, "stream": kept + 2, "snapshot": kept}
     rows |= {"removed_range": 1, "removed_start": 1}
-    assert {table: of(url, f"SELECT count(*) FROM {table}") for table in rows} == rows
-    assert of(url, "SELECT count(*) FROM event_summary") <= kept // 2 + 4
+    assert {table: value_of(url, f"SELECT count(*) FROM {table}") for table in rows} == rows
+    assert value_of(url, "SELECT count(*) FROM event_summary") <= kept // 2 + 4
     assert len(await everything(store, LEFT)) == len(await backwards(store, LEFT)) == rows["event"]
 
 
@@ -79,7 +72,7 @@ async def test_a_lost_row_next_to_removed_ones_is_damage(url: str, store: Postgr
     for _ in range(5):
         await store.append(append_of("a"))
     await store.remove_events("a", through=2)
-    of(url, "DELETE FROM event WHERE position = 3")
+    value_of(url, "DELETE FROM event WHERE position = 3")
     for read in (everything, backwards):
         with pytest.raises(CorruptRecordError, match="is missing"):
             await read(store, LEFT)
@@ -90,14 +83,14 @@ async def test_a_lost_row_next_to_removed_ones_is_damage(url: str, store: Postgr
 async def test_a_damaged_row_is_removed_with_its_id_and_tags(url: str, store: PostgresStore) -> None:
     await store.append(append_of("a", event_id="id", tags=("red",)))
     await store.append(append_of("b"))
-    of(url, "UPDATE event SET attributes = '\\xc1' WHERE position = 1")
+    value_of(url, "UPDATE event SET attributes = '\\xc1' WHERE position = 1")
     assert await store.delete_stream("a")
-    assert of(url, "SELECT (SELECT count(*) FROM event_key) + count(*) FROM event_tag") == 0
+    assert value_of(url, "SELECT (SELECT count(*) FROM event_key) + count(*) FROM event_tag") == 0
 
 
 async def test_an_interrupted_deletion_loses_nothing_else_and_is_completed(url: str, store: PostgresStore) -> None:
     log = [(await store.append(append_of(stream_id)))[0] for stream_id in "a" * 8 + "b"]
-    of(url, "ALTER TABLE removed_start ADD CONSTRAINT second_step_fails CHECK (through < 4)")
+    value_of(url, "ALTER TABLE removed_start ADD CONSTRAINT second_step_fails CHECK (through < 4)")
     with pytest.raises(StorageError):
         await store.delete_stream("a")
     assert await everything(store) == log[3:]
@@ -105,7 +98,7 @@ async def test_an_interrupted_deletion_loses_nothing_else_and_is_completed(url: 
     with pytest.raises(EventsRemovedError):
         await everything(store)
     log += await store.append(append_of("b"))
-    of(url, "ALTER TABLE removed_start DROP CONSTRAINT second_step_fails")
+    value_of(url, "ALTER TABLE removed_start DROP CONSTRAINT second_step_fails")
     assert await store.delete_stream("a")
     assert await everything(store) == log[8:]
 
@@ -125,8 +118,8 @@ async def test_a_writer_that_wrote_last_notices_a_deleted_stream(url: str, store
 async def test_roles_of_an_older_journal_work_before_and_after_its_tables_are_added(url: str) -> None:
     role = PostgresAddress.parse(url).schema
     await (await PostgresStore.open(url)).aclose()
-    of(url, f"DROP TABLE {ADDED}; CREATE ROLE {role}; GRANT USAGE ON SCHEMA {role} TO {role}")
-    of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA {role} TO {role}")
+    value_of(url, f"DROP TABLE {ADDED}; CREATE ROLE {role}; GRANT USAGE ON SCHEMA {role} TO {role}")
+    value_of(url, f"GRANT ALL ON ALL TABLES IN SCHEMA {role} TO {role}")
     async with aclosing(await PostgresStore.open(f"{url}&options=-c%20role%3D{role}")) as store:
         log = await write_haystack(store, 20)
         with pytest.raises(JournalFormatError, match="permission denied"):
@@ -152,7 +145,9 @@ async def test_a_search_reads_few_blocks_and_does_not_depend_on_summaries(
     monkeypatch.setattr(search, "rows_between", counted)
     await check_searches(store, log, [selection for selection in RARE if selection.tags != {"rare"}])
     assert 0 < len(read) < len(log) / 3
-    of(url, "DELETE FROM event_summary WHERE last % 3 = 0; UPDATE event_summary SET summary = '' WHERE last % 3 = 1")
+    value_of(
+        url, "DELETE FROM event_summary WHERE last % 3 = 0; UPDATE event_summary SET summary = '' WHERE last % 3 = 1"
+    )
     await check_searches(store, log)
 
 

@@ -1,38 +1,15 @@
 """The PostgreSQL store with servers, databases and roles that have other defaults than a new one."""
 
-from collections.abc import Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack
 
 import anyio
 import psycopg
 import pytest
 
 from calliope import Journal, JournalFormatError, StorageError, UntypedEvent
-from tests.postgres import new_schema, url_of_schema
+from tests.integration.postgres.databases import database, happened, values
 
 pytestmark = pytest.mark.anyio
-
-
-@contextmanager
-def database(server_url: str, *settings: str, encoding: str = "UTF8") -> Iterator[str]:
-    """Return the URL of a journal in a new database with its own settings."""
-    name = new_schema()
-    with psycopg.connect(server_url, autocommit=True) as server:
-        server.execute(f"CREATE DATABASE {name} ENCODING '{encoding}' TEMPLATE template0 LOCALE 'C'".encode())
-        for setting in settings:
-            server.execute(f"ALTER DATABASE {name} SET {setting}".encode())
-        try:
-            yield url_of_schema(server_url.replace("/postgres?", f"/{name}?"), "orders")
-        finally:
-            server.execute(f"DROP DATABASE {name} WITH (FORCE)".encode())
-
-
-def happened(value: object) -> UntypedEvent:
-    return UntypedEvent("Happened", value)
-
-
-async def values(journal: Journal, stream_id: str = "a") -> list[object]:
-    return [event.data for event in await journal.event_stream(stream_id, UntypedEvent).query().run_collect()]
 
 
 async def test_a_database_in_sql_ascii_keeps_any_text(postgres_url: str) -> None:

@@ -12,16 +12,16 @@ from sqlalchemy import text
 from sqlalchemy.exc import ResourceClosedError
 
 from calliope import Journal
-from calliope.domain import Projection, ProjectionParkedError
+from calliope.domain import ProjectionParkedError
 from calliope.domain.projections.lineage import Lineage
 from calliope.domain.projections.stored_view import StoredView
 from calliope.domain.sql_view import SqlView
 from calliope.domain.views.access import entry_reads
 from calliope.domain.views.engines import postgres_engines, postgres_pool
 from tests.counting_proxy import counting_proxy
+from tests.integration.reaching.orders import INSERT, SOLD, insert, order, sales, sell
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import PATIENCE_SECONDS, Place
-from tests.outboxes import Placed
 from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
@@ -29,10 +29,6 @@ pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 each_driver = pytest.mark.parametrize("driver", DRIVERS)
 with_libpq = pytest.mark.parametrize("driver", [each for each in DRIVERS if each != "asyncpg"])
 everywhere = pytest.mark.parametrize("driver", [*DRIVERS, "sqlite"])
-
-SOLD = "CREATE TABLE IF NOT EXISTS sold (n INTEGER PRIMARY KEY, note TEXT)"
-INSERT = "INSERT INTO sold VALUES (:n, '100%') -- a comment"
-UPDATE = "UPDATE sold SET note = note || :more WHERE n = :n;"
 
 
 @pytest.fixture
@@ -64,27 +60,6 @@ def openings(monkeypatch):
     views, open_view = [], StoredView.open
     monkeypatch.setattr(StoredView, "open", lambda view: views.append(view) or open_view(view))
     return views
-
-
-def insert(record, rows):
-    rows.write(INSERT, n=record.data.number)
-
-
-def sell(record, rows):
-    insert(record, rows)
-    rows.write(UPDATE, n=record.data.number, more=" '%s", unused=object())
-
-
-def sales(journal, view, handler=sell):
-    projection = Projection("sold", journal, view, attempts=1)
-    projection.on(Placed)(handler)
-    return projection
-
-
-async def order(journal, numbers, *projections):
-    await journal.event_stream("orders", Placed).persist([Placed(each) for each in numbers])
-    for projection in projections:
-        await projection.wait_for(await journal.head(), timeout=PATIENCE_SECONDS)
 
 
 @with_libpq

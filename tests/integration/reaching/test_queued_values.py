@@ -15,7 +15,7 @@ from sqlalchemy import JSON, Column, Integer, MetaData, Table, Text, TypeDecorat
 
 from calliope import Journal
 from calliope.domain.sql_view import SqlView
-from tests.integration.reaching.test_costs import order, sales
+from tests.integration.reaching.orders import order, sales
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

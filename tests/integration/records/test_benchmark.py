@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.architecture.test_typing import ROOT
+from tests.architecture.imports import ROOT
 
 
 @pytest.mark.soak(seconds=20)

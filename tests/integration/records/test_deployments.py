@@ -4,15 +4,15 @@ import tempfile
 from contextlib import aclosing
 from dataclasses import dataclass, make_dataclass
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Literal
 
 import anyio
 import pytest
 
 from calliope import JournalBusyError
 from replication.asgi import key_calls, own_index
-from replication.records import StoredAs
-from tests.integration.records.test_workers import nodes as nodes
+from tests.integration.records.workers import New, check_new_worker
+from tests.integration.records.workers import nodes as nodes
 from tests.unit.replication.records.devices import alone
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
@@ -24,38 +24,8 @@ class Old:
     kind: Literal["shop", "fax"] = "shop"
 
 
-@dataclass
-class New:
-    town: Annotated[str, StoredAs("city")]
-    kind: Literal["shop", "web"] = "shop"
-    note: str = "none"
-
-
 def own_indexes():
     return [*Path(tempfile.gettempdir()).glob("calliope-index-*")]
-
-
-async def check_new_worker(records):
-    """An old worker runs the node, and has stored Graz and the fax in Lyon."""
-    new = await records.collection("customers", New, search=["town", "note"])
-    graz, porto = {"graz": New("Graz")}, {"porto": New("Porto", "web", "blocked")}
-    await new.insert_many(porto)
-    assert await new.find() == graz | porto
-    assert await new.find("note = 'none'") == graz
-    assert await new.find(order_by="town", offset=1, limit=1) == await new.search("block") == porto
-    assert [*await new.unreadable()] == ["lyon"]
-    assert await records.sql("SELECT max(town), sum(unsynced('customers', id)) FROM customers") == [("Porto", 2)]
-    with pytest.raises(ValueError, match="no such column: city"):
-        await new.find("city = 'Graz'")
-    async with aclosing(aiter(new.watch_search("paid"))) as paid:
-        assert await anext(paid) == {}
-        expected = {}
-        for name in ("graz", "porto"):  # the old class sees no change in the one, and cannot read the other
-            async with new.edit(name) as expected[name]:
-                expected[name].note = "paid"
-            assert await anext(paid) == expected
-        await new.delete(expected)
-        assert await anext(paid) == {}
 
 
 async def test_a_new_worker_finds_what_its_own_class_reads(nodes):

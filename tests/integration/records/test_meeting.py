@@ -9,7 +9,7 @@ from replication import Node
 from replication.records import RecordNotFoundError, Records
 from replication.transports.memory import MemoryNetwork
 from tests import nats, postgres
-from tests.integration.records.test_places import nats_url  # noqa: F401 - a fixture
+from tests.integration.records.workers import nats_url  # noqa: F401 - a fixture
 from tests.unit.replication.records.devices import QUICK, Device, Inspection
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio]

@@ -1,6 +1,6 @@
 """Records on each store, from synchronous code, and on a hub."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 
 import pytest
@@ -11,16 +11,10 @@ from replication.records import Collection, Records
 from replication.spaces import Hub, Space
 from replication.transports.memory import MemoryNetwork
 from tests import nats, postgres
-from tests.unit.replication.records.devices import Inspection, Part, Visited, visit, visits_in
-from tests.unit.replication.records.test_ids import ODD_IDS
+from tests.integration.records.workers import nats_url as nats_url
+from tests.unit.replication.records.devices import ODD_IDS, Inspection, Part, Visited, visit, visits_in
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(scope="module")
-def nats_url() -> Iterator[str]:
-    with nats.server() as url:
-        yield url
 
 
 @pytest.fixture(params=["sqlite", "postgres", "nats"])

@@ -19,9 +19,9 @@ from replication.records import Records, RowsRefusedError
 from replication.spaces import Hub
 from tests import postgres
 from tests.asgi_server import ROOT
-from tests.integration.records.test_workers import MILL, declared
-from tests.integration.records.test_workers import nodes as nodes
-from tests.integration.records.test_workers import things as things
+from tests.integration.records.workers import MILL, declared
+from tests.integration.records.workers import nodes as nodes
+from tests.integration.records.workers import things as things
 from tests.manual import programs_in
 from tests.unit.replication.records.devices import DictTable, Inspection, Visited, visit, visits_in
 

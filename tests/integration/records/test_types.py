@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-from tests.architecture.test_typing import MYPY_SETTINGS, ROOT, mistakes_in
+from tests.architecture.imports import ROOT
+from tests.architecture.type_checkers import MYPY_SETTINGS, mistakes_in
 
 PROGRAM = """\
 from dataclasses import dataclass

@@ -1,6 +1,5 @@
 """Records mean the same in every worker. Each `SharedNode` of one journal stands for a worker."""
 
-import tempfile
 from contextlib import aclosing
 from dataclasses import replace
 from datetime import datetime
@@ -14,30 +13,12 @@ from replication.asgi import SharedNode, key_calls, record_calls
 from replication.asgi.channel import Channel
 from replication.asgi.connecting import CutOffError
 from replication.records import RecordExistsError, RecordNotFoundError
-from tests.unit.replication.records.devices import DUE, Inspection, Part
+from tests.integration.records.workers import MILL, declared
+from tests.integration.records.workers import nodes as nodes
+from tests.integration.records.workers import things as things
+from tests.unit.replication.records.devices import DUE
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
-
-MILL = Inspection("Mühle", tags={"a"}, parts=[Part("valve", [1])], main=Part("pump", [2]), notes="loose")
-
-
-@pytest.fixture
-def nodes(tmp_path, monkeypatch):
-    with tempfile.TemporaryDirectory() as folder:  # shorter than tmp_path, as the path of a socket must be
-        monkeypatch.setattr(tempfile, "tempdir", folder)
-        yield [SharedNode(tmp_path / "shop.db", replica_id="web", index=tmp_path / "index") for _ in range(2)]
-
-
-async def declared(shared):
-    return await shared.records.collection("things", Inspection, search=["site"])
-
-
-@pytest.fixture
-async def things(nodes):
-    async with nodes[0].running(), nodes[1].running():
-        both = [await declared(each) for each in nodes]
-        await both[1].insert(MILL, id="mill")
-        yield both
 
 
 async def test_a_read_shows_the_write_of_another_worker(nodes, things):

@@ -10,9 +10,10 @@ import pytest
 from replication import wire
 from replication.engine.greeting import OUR_GREETING, common_version, greeting_in
 from tests.data.stored.write_release import CENTURY_SECONDS
-from tests.integration.journals.test_stored_samples import STORED, nats_urls, postgres_urls, sqlite_urls
+from tests.integration.journals.sample_journals import nats_urls, postgres_urls, sqlite_urls
 from tests.integration.releases.driver import COMMITS
 from tests.integration.releases.ledger import Ledger
+from tests.samples import STORED
 from tests.waiting import eventually
 
 SAMPLES = {release: STORED / commit[:7] for release, commit in COMMITS.items()}

@@ -8,9 +8,7 @@ from random import Random
 import pytest
 
 import crdts
-from tests.property.test_undo_of_several import story_with_any_delivery
-from tests.property.test_undo_order import concurrent_story
-from tests.property.test_undo_places import KINDS
+from tests.property.undo_stories import KINDS, concurrent_story, story_with_any_delivery
 
 pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 

@@ -10,7 +10,7 @@ import pytest
 
 from calliope import Journal
 from replication.asgi import SharedNode
-from tests.integration.records.test_deployments import check_new_worker
+from tests.integration.records.workers import check_new_worker
 from tests.integration.releases.driver import PATIENCE_SECONDS
 from tests.unit.replication.records.devices import DictTable, Inspection, visit, visits_in
 

@@ -1,6 +1,5 @@
 """Restores that end no connection: the tables or the streams are replaced on a running server."""
 
-import json
 from functools import partial
 
 import anyio
@@ -13,7 +12,8 @@ from calliope.domain import InMemory
 from calliope.inspection import remains_of
 from examples.demo.postgres_server import postgres_programs
 from tests.integration.backups.shop import Bought, buy, mails
-from tests.integration.setbacks.test_views import items_of, listing
+from tests.integration.setbacks.programs import items_of, listing
+from tests.integration.setbacks.saved_streams import saved_streams
 from tests.nats import new_journal, url_of_journal
 from tests.postgres import new_schema, url_of_schema
 from tests.waiting import until
@@ -26,35 +26,6 @@ async def dumped(url, schema):
     dump = await anyio.run_process([postgres_programs() / "pg_dump", "--format=custom", f"--schema={schema}", url])
     command = [postgres_programs() / "pg_restore", "--clean", "--single-transaction", f"--dbname={url}"]
     return partial(anyio.run_process, command, input=dump.stdout)
-
-
-async def saved_streams(url, name, endings=("_notes", "_log", "")):
-    """Do what `nats stream backup` does. Return a function that deletes the streams and restores them."""
-    saved = {}
-
-    async def ask(client, action, stream, **question):
-        body = json.dumps(question).encode() if question else b""
-        return json.loads((await client.request(f"$JS.API.STREAM.{action}.{stream}", body, 60)).data)
-
-    async with await nats.connect(url) as client:
-        for stream in [name + ending for ending in endings]:
-            inbox, chunks = await client.subscribe(client.new_inbox()), []
-            saved[stream] = await ask(client, "SNAPSHOT", stream, deliver_subject=inbox.subject), chunks
-            while (message := await inbox.next_msg(60)).data:
-                chunks.append(message.data)
-                if message.reply:
-                    await client.publish(message.reply)
-
-    async def restore():
-        async with await nats.connect(url) as client:
-            for stream in saved:
-                await ask(client, "DELETE", stream)
-            for stream, (about, chunks) in saved.items():
-                answer = await ask(client, "RESTORE", stream, config=about["config"], state=about["state"])
-                for chunk in [*chunks, b""]:
-                    await client.request(answer["deliver_subject"], chunk, 60)
-
-    return restore
 
 
 @pytest.fixture(params=["postgres", "nats"])

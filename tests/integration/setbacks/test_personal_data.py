@@ -1,8 +1,5 @@
 """Keys and erasures in programs that keep running while their server goes back."""
 
-from dataclasses import dataclass
-from typing import Annotated
-
 import anyio
 import pytest
 
@@ -10,21 +7,11 @@ from calliope import Journal
 from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import wait_until_forgotten
-from calliope.personal import Personal, keyring
+from calliope.personal import keyring
 from tests import postgres
+from tests.integration.setbacks.programs import Enrolled, enrol
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])]
-
-
-@dataclass
-class Enrolled:
-    id: str
-    email: Annotated[str, Personal("id")]
-
-
-async def enrol(journal, *names):
-    for name in names:
-        await journal.event_stream("people", Enrolled).persist(Enrolled(name, f"{name}@example.org"))
 
 
 async def test_waiting_writes_are_encrypted_again_if_their_key_is_lost(servers, monkeypatch):

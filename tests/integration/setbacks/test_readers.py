@@ -10,17 +10,11 @@ from calliope.domain import DerivedStream
 from calliope.web import feed
 from tests import nats, postgres
 from tests.integration.backups.shop import Bought, buy
-from tests.integration.web.test_feeds import request
+from tests.integration.setbacks.programs import next_message
+from tests.integration.web.feed_requests import request
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
-
-
-async def next_message(body):
-    with anyio.fail_after(60):
-        while "data:" not in (message := (await anext(body)).decode()):
-            pass
-    return message
 
 
 @pytest.mark.parametrize("new", [[], ["jam", "rice"]], ids=["shorter", "longer"])

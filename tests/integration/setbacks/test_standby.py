@@ -18,9 +18,8 @@ from calliope.web.feed_ids import why_stale
 from tests import postgres
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.setbacks.conftest import replace_files, stop
-from tests.integration.setbacks.test_readers import next_message
-from tests.integration.setbacks.test_views import TABLE, items_of, listing
-from tests.integration.web.test_feeds import request
+from tests.integration.setbacks.programs import TABLE, items_of, listing, next_message
+from tests.integration.web.feed_requests import request
 from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])]

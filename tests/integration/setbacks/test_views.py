@@ -13,33 +13,10 @@ from calliope.domain.projections.lineage import Lineage
 from calliope.domain.sql_view import SqlView
 from tests import nats, postgres
 from tests.integration.backups.shop import Bought, buy
+from tests.integration.setbacks.programs import TABLE, items_of, listing
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
-
-TABLE = "CREATE TABLE IF NOT EXISTS item (position BIGINT, name TEXT)"
-
-
-def listing(journal, target, name="items", **options):
-    projection = Projection(name, journal, target, **options)
-
-    @projection.on(Bought)
-    def add(record, view):
-        if record.data.item == "bad":
-            raise ValueError("no such item")
-        if isinstance(view, list):
-            view.append(record.data.item)
-        else:
-            view.write("INSERT INTO item VALUES (:position, :name)", position=record.position, name=record.data.item)
-
-    return projection
-
-
-async def items_of(projection, position):
-    await projection.wait_for(position, timeout=60)
-    if isinstance(projection.target, SqlView):
-        return [row.name for row in await projection.target.fetch("SELECT name FROM item ORDER BY position")]
-    return list(projection.target.view)
 
 
 @pytest.mark.parametrize("new", [[], ["jam", "rice", "salt"]], ids=["shorter", "longer"])

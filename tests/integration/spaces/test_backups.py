@@ -6,14 +6,10 @@ import subprocess
 import sys
 import tarfile
 from contextlib import closing
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Annotated
 
 import anyio
 import pytest
 
-from calliope.personal import Personal
 from replication.spaces import (
     Registry,
     SpaceError,
@@ -25,34 +21,11 @@ from replication.spaces import (
     restore_space,
 )
 from replication.spaces.backups import saving
+from tests.integration.spaces.customers import add_guests, addresses, write
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in, items, items_at, told
 from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
-
-
-@dataclass
-class Stay:
-    guest: str
-    address: Annotated[str | None, Personal("guest")]
-
-
-async def addresses(hub) -> list[str | None]:
-    async with hub.space("acme") as acme:
-        return [each.address async for each in acme.node.journal.event_stream("stays", Stay).query()]
-
-
-async def add_guests(hub) -> None:
-    async with hub.space("acme") as acme:
-        for stay in (Stay("7", "Main Street"), Stay("8", "Side Street")):
-            await acme.node.journal.event_stream("stays", Stay).persist(stay)
-        (acme.folder / "view.txt").write_text("Main Street")
-
-
-async def write(hub, space: str, item: str) -> Path:
-    async with hub.space(space) as opened:
-        await add(opened.node, item)
-        return opened.folder
 
 
 async def filled(hub, *spaces: str) -> None:

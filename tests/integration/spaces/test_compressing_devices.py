@@ -1,44 +1,23 @@
 """The guard of a hub judges what is inside a compressed message."""
 
 import shutil
-import zlib
-from contextlib import asynccontextmanager
 
-import anyio
 import pytest
 
 from crdts import LWWRegister
 from replication import Settings, wire
 from replication.core.messages import Entries
 from replication.engine import compression
-from replication.engine.greeting import Greeting
 from replication.spaces import Reader
-from replication.transports.websocket import WebSocketTransport
 from tests.integration.nodes.hostile import forged
+from tests.integration.spaces.hub_requests import GREETING, greeted, packed
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in
-from tests.unit.replication.nodes.test_compression import NOTE, fork_in_a_later_digest, reason_of_the_end
+from tests.unit.replication.nodes.compressed import NOTE, fork_in_a_later_digest, reason_of_the_end
 from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
-GREETING = Greeting(3, 3, inflates=True).encoded()
 WRITE = wire.encode(Entries((forged("till~0", 1),)))
-
-
-def packed(data: bytes) -> bytes:
-    return b"\0" + zlib.compress(data)
-
-
-@asynccontextmanager
-async def greeted(address: str, secret: str):
-    transport = WebSocketTransport("till", cluster="acme", secret=secret)
-    try:
-        with anyio.fail_after(PATIENCE):
-            connection = await transport.connect(address)
-            await connection.send(GREETING)
-            yield connection
-    finally:
-        await transport.aclose()
 
 
 @pytest.mark.parametrize(

@@ -3,13 +3,11 @@
 import os
 import shutil
 from dataclasses import dataclass, replace
-from typing import Annotated
 
 import anyio
 import pytest
 
 from calliope import ReadOnlyJournalError, event
-from calliope.personal import Personal
 from crdts import LWWMap, ORSet, VersionVector
 from replication import PeerRefusedError, QuorumTimeoutError, wire
 from replication.core import messages
@@ -17,6 +15,7 @@ from replication.engine.greeting import OUR_GREETING
 from replication.errors import ConnectionLostError
 from replication.spaces import Device, Reader, SpaceError
 from replication.transports.websocket import WebSocketTransport
+from tests.integration.spaces.customers import Visit, visits
 from tests.integration.spaces.hubs import (
     PATIENCE,
     QUICK,
@@ -315,21 +314,10 @@ async def test_devices_refill_a_restored_space_and_a_revoked_one_stays_out(tmp_p
         assert Device("lost", is_reader=False, state="revoked") in await hub.registry.devices("acme")
 
 
-@event("spaces.visit")
-@dataclass(frozen=True)
-class Visit:
-    customer: str
-    address: Annotated[str | None, Personal("customer")]
-
-
 @event("spaces.said")
 @dataclass(frozen=True)
 class Said:
     text: str
-
-
-def visits(node):
-    return node.journal.replicated_event_stream("visits", Visit, replica_id=node.replica_id)
 
 
 async def test_a_person_is_forgotten_in_one_space_and_a_revoked_device_does_not_delay_that(tmp_path):

@@ -14,23 +14,17 @@ from calliope import StorageError
 from calliope.personal import Personal
 from crdts import LWWMap
 from replication.spaces import Registry, fullness
+from tests.integration.spaces.customers import LIMIT, fill
+from tests.integration.spaces.hub_requests import ADD, asked, bearer
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in, items_at, told
-from tests.integration.spaces.test_web import ADD, asked, bearer
 
 pytestmark = pytest.mark.anyio
-
-LIMIT = 400_000
 
 
 @dataclass
 class Enrolled:
     member_id: str
     email: Annotated[str, Personal("member_id")]
-
-
-async def fill(node, replicas=2):
-    await node.replicator.update("photo", LWWMap, lambda each: each.assign("a", bytes(500_000)))
-    await node.wait_until_held(replicas, PATIENCE)
 
 
 async def until_room(hub):

@@ -10,8 +10,8 @@ import pytest
 
 from replication.http_api.guard.paths import without_paths
 from replication.spaces import health
+from tests.integration.spaces.hub_requests import ADD, asked, bearer, metrics, probes
 from tests.integration.spaces.hubs import PATIENCE, admitted, device, hub_in, told
-from tests.integration.spaces.test_web import ADD, asked, bearer
 
 pytestmark = pytest.mark.anyio
 
@@ -19,16 +19,6 @@ pytestmark = pytest.mark.anyio
 @pytest.fixture(autouse=True)
 def _fresh_answers(monkeypatch):
     monkeypatch.setattr(health, "REUSE_SECONDS_MAX", 0)
-
-
-async def probes(hub) -> list[int]:
-    return [(await asked(f"http://{hub.address}/{path}"))[0] for path in ("health", "ready", "metrics")]
-
-
-async def metrics(hub) -> dict[str, int]:
-    lines = (await asked(f"http://{hub.address}/metrics"))[1].splitlines()
-    pairs = [line.removeprefix("calliope_hub_").split() for line in lines if not line.startswith("#")]
-    return {name: int(value) for name, value in pairs}
 
 
 async def test_the_metrics_count_spaces_and_refusals_and_only_the_log_names_them(tmp_path, caplog):

@@ -5,8 +5,8 @@ import shutil
 import pytest
 
 from replication.spaces import SpaceError, SpaceUnavailableError, back_up_hub, move_out, restore_hub, restore_space
+from tests.integration.spaces.customers import add_guests, addresses
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in
-from tests.integration.spaces.test_backups import add_guests, addresses
 
 pytestmark = pytest.mark.anyio
 

@@ -9,24 +9,17 @@ from pathlib import Path
 
 import anyio
 import pytest
-from click.testing import CliRunner
 
 from calliope import JournalFormatError
 from replication import Node
-from replication.commands.application import application
 from replication.spaces import Device, Registry, SpaceError
+from tests.integration.spaces.hub_requests import command
 from tests.integration.spaces.hubs import QUICK, add, device, hub_in, items, items_at, told
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "hub-registry-1.sql"
-
-
-async def command(folder: Path, *arguments: str, code: int = 0) -> str:
-    result = await anyio.to_thread.run_sync(CliRunner().invoke, application, ["hub", *arguments, "--data", str(folder)])
-    assert result.exit_code == code, result.output
-    return result.output.strip()
 
 
 @contextmanager

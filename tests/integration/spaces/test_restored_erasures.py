@@ -5,8 +5,8 @@ import shutil
 import pytest
 
 from replication.spaces import back_up_hub, restore_space
+from tests.integration.spaces.customers import Stay
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in
-from tests.integration.spaces.test_backups import Stay
 
 pytestmark = pytest.mark.anyio
 

@@ -17,8 +17,8 @@ from click.testing import CliRunner
 from replication import Node
 from replication.commands.hub import hub as hub_command
 from replication.spaces import Hub, SpaceError, SpaceUnavailableError, back_up_hub
+from tests.integration.spaces.customers import add_guests, addresses, write
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, hub_in, items, items_at
-from tests.integration.spaces.test_backups import add_guests, addresses, write
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="needs a shell")]
 

@@ -13,7 +13,6 @@ import anyio
 import pytest
 
 from crdts import LWWMap
-from replication import Node
 from replication.core.exchange import gossip
 from replication.engine import greeting
 from replication.errors import SpaceUnavailableError
@@ -22,9 +21,9 @@ from replication.keys.expiry_times import register_of
 from replication.spaces import Reader, open_spaces, reception, sleep
 from replication.spaces import space as space_module
 from replication.spaces.lookups import Lookups
+from tests.integration.spaces.customers import Visit, asleep, shows, visits
+from tests.integration.spaces.hub_requests import ADD, asked
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items, items_at, told
-from tests.integration.spaces.test_devices import Visit, visits
-from tests.integration.spaces.test_web import ADD, asked
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
@@ -36,24 +35,6 @@ async def hub(tmp_path, monkeypatch):
     monkeypatch.setattr(open_spaces, "FILES_SECONDS", 0.05)
     async with hub_in(tmp_path, idle_seconds=0.15) as hub:
         yield hub
-
-
-def is_told_to_wait(node: Node) -> bool:
-    return any(each._peer_sleeps and not each.begins_again for each in node._engine.lines.quiet.values())
-
-
-async def asleep(hub, *nodes: Node) -> None:
-    def sleeps(node: Node) -> bool:
-        # A device is also told to wait before its space opens. Then it has no report of the hub yet.
-        return is_told_to_wait(node) and bool(node._core.peer_reports.of("hub"))
-
-    await until(lambda: all(map(sleeps, nodes)) and not hub.open_spaces)
-
-
-async def shows(node: Node, item: str) -> None:
-    with anyio.fail_after(PATIENCE):
-        while item not in await items(node):  # noqa: ASYNC110 - a read at two replicas would wake the space
-            await anyio.sleep(0.01)
 
 
 async def test_writes_reach_sleeping_devices_on_their_first_connections(hub):

@@ -14,26 +14,12 @@ import trustme
 from replication import Node
 from replication.spaces import Registry
 from tests.asgi_server import uvicorn
+from tests.integration.spaces.hub_requests import ADD, asked
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, files_in, hub_in, items, told
 from tests.nginx import nginx
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
-
-ADD = {"type": "ORSet", "method": "add", "arguments": ["tea"]}
-
-
-def bearer(token: str) -> dict[str, str]:
-    return {"Authorization": f"Bearer {token}"}
-
-
-async def asked(url: str, token: str = "", body=None, **options) -> tuple[int, str]:
-    method = "GET" if body is None else "POST"
-    async with (
-        aiohttp.ClientSession() as client,
-        client.request(method, url, headers=bearer(token), json=body, **options) as response,
-    ):
-        return response.status, await response.text()
 
 
 async def test_a_token_opens_the_api_and_the_page_of_its_space(tmp_path):

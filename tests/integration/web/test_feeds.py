@@ -9,7 +9,6 @@ from functools import partial
 import anyio
 import pytest
 from django.core.handlers.wsgi import WSGIRequest
-from starlette.requests import Request
 
 from calliope import Journal, Query, Source
 from calliope.copying import back_up, restore
@@ -18,6 +17,7 @@ from calliope.errors import EventsRemovedError
 from calliope.events.bookmark import Bookmark
 from calliope.runtime.background_tasks import owned
 from calliope.web import feed, feed_id, feeds, lifespan, until_stopped
+from tests.integration.web.feed_requests import request
 
 pytestmark = pytest.mark.anyio
 
@@ -25,10 +25,6 @@ pytestmark = pytest.mark.anyio
 @dataclass
 class Said:
     text: str
-
-
-def request(last: str | None = None) -> Request:
-    return Request({"type": "http", "headers": [] if last is None else [(b"last-event-id", last.encode())]})
 
 
 async def first(response, count: int) -> list[str]:

@@ -17,7 +17,7 @@ from replication.core.snapshots.progress import SnapshotProgress
 from replication.http_api.server import serving
 from tests.nginx import nginx
 from tests.unit.replication.http_api.http_nodes import two_apis
-from tests.unit.replication.http_api.test_feeds import next_element
+from tests.unit.replication.http_api.responses import next_element
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -1,7 +1,6 @@
 """What tools show of a journal: the newest events, causes and effects, followers, jobs and processes."""
 
-from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import anyio
 import pytest
@@ -31,39 +30,14 @@ from calliope.inspection.related import record_at, related_records
 from calliope.stores.memory import store as memory
 from calliope.streams.selecting import selection_of
 from tests.unit.calliope.sqlite.damaged_journals import execute
+from tests.unit.domain.inspected import MORNING, Ordered, Overdue, Paid, Remind, persist
 
 pytestmark = pytest.mark.anyio
-
-MORNING = datetime(2030, 1, 1, 8, tzinfo=UTC)
-
-
-@dataclass(frozen=True)
-class Ordered:
-    order: str
-
-
-@dataclass(frozen=True)
-class Paid:
-    order: str
-
-
-@dataclass(frozen=True)
-class Overdue:
-    order: str
-
-
-@dataclass(frozen=True)
-class Remind:
-    order: str
 
 
 async def positions(journal, tags=(), types=(), prefix="", **asked):
     found = await newest_records(journal, selection_of(tags, types, prefix), **asked)
     return [record.position for record in found.records], found.searched
-
-
-async def persist(journal, stream_id, event, **more):
-    return (await journal.event_stream(stream_id, Ordered | Paid).persist(event, **more)).records[-1]
 
 
 async def processes_rest(manager):

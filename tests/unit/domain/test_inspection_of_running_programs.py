@@ -8,28 +8,20 @@ from calliope import Journal
 from calliope.domain import Every, Process, ProcessManager, Scheduler, SetDeadline, Timers
 from calliope.domain.jobs.events import JobFailed, JobScheduled, JobSucceeded
 from calliope.domain.jobs.schedule import Once
-from calliope.domain.processes.events import DeadlineSet, ProcessCompleted, ProcessEvent
-from calliope.domain.reacting.carried import Carried
+from calliope.domain.processes.events import DeadlineSet, ProcessCompleted
 from calliope.domain.reacting.following import Checkpoint
 from calliope.inspection import jobs, processes
 from calliope.inspection.followers import followers_of
 from calliope.inspection.processes import waiting_processes
-from tests.unit.domain.test_inspection import MORNING, Ordered, Overdue, Remind, persist
+from tests.unit.domain.inspected import DEADLINE, MORNING, Ordered, Overdue, Remind, persist, record
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
-
-DEADLINE = DeadlineSet("id", "payment", MORNING, Carried("Overdue", 1, {"order": "1"}))
 
 
 @pytest.fixture
 async def journal():
     async with Journal.open("memory://") as journal:
         yield journal
-
-
-async def record(journal, stream_id, *events):
-    """Write to the stream of a process as the process manager "pay" does."""
-    await journal.event_stream(stream_id, ProcessEvent).persist(list(events), metadata={"process": "pay"})
 
 
 async def waiting_ids(journal):

@@ -29,7 +29,7 @@ from calliope.inspection.related import neighbours_of, record_at
 from calliope.stores.protocol import Page, StoredSnapshot
 from calliope.stores.record import Selection, StoredType
 from calliope.stores.run import RecordRun
-from tests.unit.domain.test_inspection import Ordered, Paid, Remind
+from tests.unit.domain.inspected import Ordered, Paid, Remind
 
 pytestmark = pytest.mark.anyio
 

@@ -11,7 +11,7 @@ from calliope.domain.projections import upkeep
 from calliope.domain.projections.lineage import Lineage
 from calliope.domain.sql_view import SqlView
 from calliope.retention.snapshots.stream import snapshots_id
-from tests.unit.domain.test_unknown_events import (
+from tests.unit.domain.unknown_events import (
     LOCKED,
     NOTES,
     OLD,

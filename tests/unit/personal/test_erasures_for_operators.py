@@ -3,14 +3,12 @@
 import aiohttp
 import anyio
 import pytest
-from anyio.to_thread import run_sync
-from click.testing import CliRunner, Result
 
 from calliope.domain import InMemory, Projection
 from calliope.inspection import remains_of
 from calliope.personal import KeyFile
-from replication.commands.application import application
 from replication.http_api.server import serving
+from tests.unit.personal.commands import forget, run
 from tests.unit.personal.people import ADA, GRACE, Happened, Registered, addresses_in, opened
 from tests.unit.personal.replicas import PATIENCE, agree, emails, people
 
@@ -19,14 +17,6 @@ pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio"), pytest.mark
 BOTH = [Registered("ada", ADA), Registered("grace", GRACE)]
 
 DONE = "nothing remains in this journal, its views and its replicas"
-
-
-async def run(*arguments: object) -> Result:
-    return await run_sync(CliRunner().invoke, application, list(map(str, arguments)))
-
-
-async def forget(folder, *arguments: str, keys: str = "keys.db") -> Result:
-    return await run("forget", "--journal", folder / "shop.db", "--keys", folder / keys, *arguments)
 
 
 async def test_the_command_forgets_and_ends_when_the_views_are_done(tmp_path):

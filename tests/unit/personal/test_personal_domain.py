@@ -1,49 +1,20 @@
 """Aggregates and processes carry personal data encrypted, and forget them with everything else."""
 
 import logging
-from dataclasses import dataclass
 from datetime import timedelta
-from typing import Annotated, Any
+from typing import Any
 
 import anyio
 import pytest
 
 from calliope import RecordedEvent
-from calliope.domain import Effect, InMemory, Process, ProcessManager, Projection, Receptor, Send, SetDeadline
-from calliope.personal import Personal
+from calliope.domain import InMemory, ProcessManager, Projection, Receptor, Send
 from calliope.testing import ManualClock
+from tests.unit.personal.addresses import book
 from tests.unit.personal.people import ADA, GRACE, Moved, Registered, files_with, opened
-from tests.unit.personal.test_personal_snapshots import book
+from tests.unit.personal.welcoming import WELCOMING, Reminded, Welcome
 
 pytestmark = pytest.mark.anyio
-
-
-@dataclass(frozen=True)
-class Welcome:
-    customer_id: str
-    address: Annotated[str, Personal("customer_id")]
-
-
-@dataclass(frozen=True)
-class Reminded:
-    customer_id: str
-    address: Annotated[str, Personal("customer_id")]
-
-
-def react(state: tuple[str, ...], event: Registered | Reminded) -> list[Effect]:
-    if isinstance(event, Registered):
-        return [
-            Send(Welcome(event.customer_id, event.email), to="mails"),
-            SetDeadline("reminder", Reminded(event.customer_id, event.email), after=timedelta(minutes=5)),
-        ]
-    return [Send(Welcome(event.customer_id, f"{state} {event.address}"), to="mails")]
-
-
-def evolve(state: tuple[str, ...], event: Registered | Reminded) -> tuple[str, ...]:
-    return (*state, event.email) if isinstance(event, Registered) else state
-
-
-WELCOMING: Process[tuple[str, ...], Any] = Process((), lambda record: record.data.customer_id, react, evolve)
 
 
 @pytest.mark.slow

@@ -27,7 +27,7 @@ from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.flow import Backoff
 from calliope.streams.snapshots import UnreadableSnapshotWarning
 from tests.unit.personal.people import ADA, Moved, Registered
-from tests.unit.retention.test_followers_after_removal import stored
+from tests.unit.retention.journals import stored
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -1,36 +1,19 @@
 """A state may contain anything of its events, so snapshots are as unreadable as those once a person is forgotten."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
 
 from calliope import Journal
-from calliope.domain import Decider, InMemory, JournalOffsets, Projection, Repository
+from calliope.domain import InMemory, JournalOffsets, Projection
 from calliope.domain.processes.snapshot import ProcessSnapshot
 from calliope.domain.projections.reports import REPORT_PREFIX, Report
 from calliope.domain.reacting.carried import Carried
+from tests.unit.personal.addresses import Addresses, book
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, files_with, opened
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("error")]
-
-Addresses = dict[str, str]
-
-
-def decide(command: Happened, state: Addresses) -> Sequence[Happened]:
-    return [command]
-
-
-def evolve(state: Addresses, event: Happened) -> Addresses:
-    return {**state, event.customer_id: event.email} if isinstance(event, Registered) else state
-
-
-BOOK = Decider[Addresses, Happened, Happened]({}, decide, evolve)
-
-
-def book(journal: Journal) -> Repository[Addresses, Happened, Happened]:
-    return Repository(journal, BOOK, Happened, state_type=Addresses, snapshot_every=2)
 
 
 async def saved(journal: Journal, snapshot_id: str = "book") -> list[int]:

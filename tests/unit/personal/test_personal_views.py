@@ -4,7 +4,6 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from calliope import Journal
 from calliope.domain import (
     AtLeastOnce,
     Decider,
@@ -17,24 +16,12 @@ from calliope.domain import (
     Transaction,
 )
 from calliope.domain.projections.erasures.reports import ErasureReport, erasure_reports
-from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import remains_of
+from tests.unit.personal.addresses import TABLE, addresses
 from tests.unit.personal.people import ADA, GRACE, Moved, Registered, files_with, opened
 
 pytestmark = pytest.mark.anyio
-
-TABLE = "CREATE TABLE IF NOT EXISTS person (id TEXT PRIMARY KEY, email TEXT)"
-
-
-def addresses(journal: Journal, view: SqlView) -> Projection[SqlTransaction]:
-    projection = Projection("addresses", journal, view)
-
-    @projection.on(Registered)
-    def registered(record, rows) -> None:
-        rows.write("INSERT INTO person VALUES (:id, :email)", id=record.data.customer_id, email=record.data.email)
-
-    return projection
 
 
 @pytest.mark.slow

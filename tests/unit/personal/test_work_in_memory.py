@@ -7,8 +7,8 @@ from calliope import Journal
 from calliope.domain import ParkedEvents, Process, ProcessManager, Receptor, Send
 from calliope.flow import Backoff
 from tests.unit.personal.people import ADA, Moved, Registered
-from tests.unit.personal.test_personal_domain import Welcome
-from tests.unit.retention.test_followers_after_removal import stored
+from tests.unit.personal.welcoming import Welcome
+from tests.unit.retention.journals import stored
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -3,8 +3,12 @@
 from datetime import timedelta
 from typing import Any
 
+import anyio
+
 from calliope import Journal, RecordedEvent, UntypedEvent
+from calliope.domain import Projection
 from calliope.stores.memory import MemoryStore
+from tests.unit.domain.accounts import Deposited
 
 DAY = timedelta(days=1)
 
@@ -76,3 +80,15 @@ async def numbers(journal: Journal, stream_id: str) -> list[int]:
     """Return the numbers of the events that can still be read."""
     records = await journal.event_stream(stream_id, UntypedEvent).records(skip_removed=True).run_collect()
     return [record.sequence_number for record in records]
+
+
+async def stored(journal, name, count=1):
+    """Wait until the journal has a number of events of a type."""
+    with anyio.fail_after(120):
+        await journal.live_records(types=f"calliope.{name}", skip_removed=True).take(count).run_collect()
+
+
+def amounts_in(journal, target, **options):
+    projection = Projection("amounts", journal, target, **options)
+    projection.on(Deposited)(lambda record, view: view.append(record.data.amount))
+    return projection

@@ -24,16 +24,10 @@ from calliope.domain.reacting import following
 from calliope.domain.reacting.following import Checkpoint
 from tests.unit.domain.processes.billing import CHECKPOINT, Bill, Office, Ordered, bill
 from tests.unit.domain.scheduling import MINUTE, START, World
-from tests.unit.retention.journals import DAY, Site, numbers, write
+from tests.unit.retention.journals import DAY, Site, numbers, stored, write
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
-
-
-async def stored(journal, name, count=1):
-    """Wait until the journal has a number of events of a type."""
-    with anyio.fail_after(120):
-        await journal.live_records(types=f"calliope.{name}", skip_removed=True).take(count).run_collect()
 
 
 async def order(journal, *order_numbers, customer="ada"):

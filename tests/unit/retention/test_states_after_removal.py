@@ -6,10 +6,10 @@ import pytest
 
 from calliope import EventsRemovedError, Journal
 from calliope.domain import InMemory, Projection, Repository
-from tests.unit.domain.accounts import ACCOUNT, Account, AccountEvent, Deposit, Deposited, accounts
+from tests.unit.domain.accounts import ACCOUNT, Account, AccountEvent, Deposit, accounts
+from tests.unit.personal.addresses import book
 from tests.unit.personal.people import ADA, GRACE, Moved, Registered, files_with
-from tests.unit.personal.test_personal_snapshots import book
-from tests.unit.retention.journals import numbers, write
+from tests.unit.retention.journals import amounts_in, numbers, write
 
 pytestmark = pytest.mark.anyio
 
@@ -17,12 +17,6 @@ pytestmark = pytest.mark.anyio
 async def deposit(journal, *amounts, to="a"):
     for amount in amounts:
         await accounts(journal, state_type=Account, snapshot_every=3).execute(to, Deposit(amount))
-
-
-def amounts_in(journal, target, **options):
-    projection = Projection("amounts", journal, target, **options)
-    projection.on(Deposited)(lambda record, view: view.append(record.data.amount))
-    return projection
 
 
 async def test_an_aggregate_continues_from_its_snapshot_also_if_it_is_behind_in_memory(whole, bare):

@@ -10,8 +10,8 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain import Projection, ProjectionParkedError, SqlView
 from tests.integration.reaching.batches.parts import CONFLICT, Sale, in_sqlite, numbers
+from tests.integration.reaching.orders import INSERT, SOLD, UPDATE, insert, order, sales
 from tests.integration.reaching.parts import DRIVERS
-from tests.integration.reaching.test_costs import INSERT, SOLD, UPDATE, insert, order, sales
 from tests.outboxes import Placed
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]

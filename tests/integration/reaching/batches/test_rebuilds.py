@@ -7,8 +7,8 @@ from sqlalchemy import text
 
 from calliope.domain import Projection, ProjectionParkedError, SqlView
 from tests.integration.reaching.batches.parts import Sale, numbers
+from tests.integration.reaching.orders import INSERT, insert, order, sales
 from tests.integration.reaching.parts import DRIVERS
-from tests.integration.reaching.test_costs import INSERT, insert, order, sales
 from tests.outboxes import Placed
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]

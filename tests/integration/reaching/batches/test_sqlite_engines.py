@@ -11,7 +11,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain import ProjectionParkedError, SqlView
 from tests.integration.reaching.batches.parts import CONFLICT, LOG, ONCE, driver_of, in_sqlite, numbers
-from tests.integration.reaching.test_costs import INSERT, insert, order, sales
+from tests.integration.reaching.orders import INSERT, insert, order, sales
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -11,7 +11,7 @@ from sqlalchemy.exc import InvalidRequestError
 from calliope.domain import Projection, ProjectionParkedError, SqlView
 from calliope.flow import Backoff
 from tests.integration.reaching.batches.parts import Sale, in_sqlite, numbers
-from tests.integration.reaching.test_costs import INSERT, insert, order, sales
+from tests.integration.reaching.orders import INSERT, insert, order, sales
 from tests.outboxes import Placed
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]

@@ -11,7 +11,7 @@ from crdts import GCounter
 from replication import UnconfirmedExpiryError
 from replication.spaces import Registry
 from tests.integration.spaces.hubs import PATIENCE
-from tests.integration.spaces.test_restores import Site
+from tests.integration.spaces.sites import Site
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio

@@ -12,8 +12,8 @@ from calliope import EventEncodingError, Journal, UntypedEvent
 from calliope.event_log import EventLogError, columns_of, reader_of
 from calliope.event_log.reading import xlsx_archive
 from tests.unit.calliope.event_log.rows import error_of, events, file
-from tests.unit.calliope.event_log.test_xes import EVENTS, LOG
-from tests.unit.calliope.event_log.test_xlsx import HEADER, ROW, SHEET, edited, read, workbook
+from tests.unit.calliope.event_log.workbooks import HEADER, ROW, SHEET, edited, read, workbook
+from tests.unit.calliope.event_log.xes_log import EVENTS, LOG
 
 pytestmark = pytest.mark.slow
 

@@ -29,8 +29,7 @@ from tests.by_type import (
     use_small_parts,
 )
 from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute
-from tests.unit.calliope.sqlite.test_removing_from_files import format_of, opened
-from tests.unit.calliope.sqlite.test_searching_files import positions
+from tests.unit.calliope.sqlite.journal_files import format_of, opened, positions
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

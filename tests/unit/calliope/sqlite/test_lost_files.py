@@ -14,19 +14,18 @@ from typing import Annotated
 import apsw
 import pytest
 
-from calliope import CorruptJournalError, Journal, StorageError, UntypedEvent, event
+from calliope import CorruptJournalError, Journal, StorageError, event
 from calliope.personal import Personal, keyring
 from calliope.personal.key_file import KeyFile
 from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key
 from calliope.stores.sqlite import SqliteStore
+from tests.unit.calliope.sqlite.journal_files import copy_with_backup_api, count_of, delete_all, persist
 
 pytestmark = [
     pytest.mark.anyio,
     pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open"),
     pytest.mark.event_loops("asyncio"),
 ]
-
-EVENT = UntypedEvent("t", "x" * 500)
 
 
 @pytest.fixture
@@ -35,28 +34,12 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "data" / "a.db"
 
 
-async def persist(journal: Journal, count: int = 1) -> None:
-    await journal.event_stream("s", UntypedEvent).persist([EVENT] * count)
-
-
-async def count_of(path: Path, *, after_adding: int = 0) -> int:
-    async with Journal.open(path) as journal:
-        if after_adding:
-            await persist(journal, after_adding)
-        return len(await journal.event_stream("s", UntypedEvent).query().run_collect())
-
-
 def contents(folder: Path) -> dict[Path, bytes]:
     return {file: file.read_bytes() for file in folder.rglob("*") if file.is_file()}
 
 
 def open_files() -> dict[str, Path]:
     return {os.path.realpath(link): link for link in Path("/proc/self/fd").iterdir()}
-
-
-def delete_all(path: Path) -> None:
-    for file in path.parent.iterdir():
-        file.unlink()
 
 
 def replace_all(path: Path) -> None:
@@ -248,15 +231,6 @@ async def test_a_write_during_which_the_log_is_emptied_is_not_acknowledged(path)
 class Joined:
     name: str
     email: Annotated[str, Personal("name")]
-
-
-def copy_with_backup_api(source: Path, target: Path) -> None:
-    with (
-        closing(apsw.Connection(str(source))) as read,
-        closing(apsw.Connection(str(target))) as written,
-        written.backup("main", read, "main") as backup,
-    ):
-        backup.step()
 
 
 @pytest.mark.parametrize("is_replicated", [False, True])

@@ -4,7 +4,7 @@
 import asyncio
 import sqlite3
 from collections.abc import Callable
-from contextlib import aclosing, closing
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
@@ -12,15 +12,16 @@ import pytest
 
 from calliope.errors import CorruptJournalError, CorruptRecordError, EventsRemovedError, ReadOnlyJournalError
 from calliope.stores.protocol import AppendRequest
-from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.sqlite import SqliteStore, writer
+from calliope.stores.record import Selection
+from calliope.stores.sqlite import writer
 from calliope.stores.sqlite.removal import gaps, steps
 from calliope.stores.sqlite.search import blocks
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from tests.other_program import other_program
+from tests.unit.calliope.sqlite.copies import COPYING, LITESTREAM
 from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute, flip
-from tests.unit.calliope.sqlite.test_copies_by_sqlite import COPYING, LITESTREAM
+from tests.unit.calliope.sqlite.journal_files import format_of, opened, write
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -30,21 +31,6 @@ LEFT = Selection(skip_removed=True)
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
     return tmp_path / "journal.db"
-
-
-async def opened(path: Path, *, read_only: bool = False) -> aclosing[SqliteStore]:
-    return aclosing(await SqliteStore.open(path, read_only=read_only))
-
-
-async def write(store: SqliteStore, streams: str, size: int = 10) -> list[StoredRecord]:
-    """Append one event for each letter to the stream with this name."""
-    requests = [append_of(name, name.encode() * size, tags=("red",)) for name in streams]
-    return [record for (record,) in await asyncio.gather(*map(store.append, requests))]
-
-
-def format_of(path: Path) -> int:
-    with closing(sqlite3.connect(f"file:{path}?immutable=1", uri=True)) as connection:
-        return connection.execute("PRAGMA user_version").fetchone()[0]
 
 
 async def test_a_journal_keeps_format_2_until_an_event_is_removed(path: Path):

@@ -18,7 +18,7 @@ from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from calliope.testing.search_contract import backwards
 from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute
-from tests.unit.calliope.sqlite.test_removing_from_files import format_of, opened, write
+from tests.unit.calliope.sqlite.journal_files import format_of, opened, positions, write
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -57,12 +57,6 @@ def visited(monkeypatch: pytest.MonkeyPatch) -> set[int]:
     monkeypatch.setattr(seeking.Seeker, "spans", noted_spans)
     monkeypatch.setattr(seeking, "columns_of", noted_columns)
     return found
-
-
-async def positions(store: SqliteStore, selection: Selection) -> list[int]:
-    records = await everything(store, selection)
-    assert await backwards(store, selection) == records[::-1]
-    return [record.position for record in records]
 
 
 @pytest.mark.slow

@@ -1,6 +1,7 @@
 """Documents with some text, for the tests of texts."""
 
 from crdts import Text
+from crdts.runs.difference import Edit
 
 
 def typed(replica_id, text, *seen):
@@ -20,3 +21,9 @@ def exchanged(*documents):
 
 def runs(document):
     return [(run.content, run.length) for run in document._runs.runs()]
+
+
+def changed(text: str, edits: list[Edit]) -> str:
+    for edit in reversed(edits):
+        text = text[: edit.start] + edit.text + text[edit.stop :]
+    return text

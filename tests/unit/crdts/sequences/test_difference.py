@@ -7,14 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdts.runs.difference import Edit, edits_between
+from tests.unit.crdts.sequences.documents import changed
 
 texts = st.text("abc", max_size=12)
-
-
-def changed(text: str, edits: list[Edit]) -> str:
-    for edit in reversed(edits):
-        text = text[: edit.start] + edit.text + text[edit.stop :]
-    return text
 
 
 def size(edits: list[Edit]) -> int:

@@ -11,7 +11,7 @@ from crdts import Text
 from crdts.runs import difference, lines
 from crdts.runs.difference import Edit
 from crdts.runs.lines import edits_by_lines
-from tests.unit.crdts.sequences.test_difference import changed
+from tests.unit.crdts.sequences.documents import changed
 
 texts = st.text("ab \n", max_size=20)
 

@@ -24,20 +24,13 @@ from calliope.domain.sql_view import SqlView
 from calliope.stores.sqlite.files.open_file import OpenFile
 from calliope.testing import ManualClock
 from tests.outboxes import Placed
+from tests.unit.domain.outbox.shops import TABLE, add_with, database_with, shop_at
 
 pytestmark = [
     pytest.mark.anyio,
     pytest.mark.skipif(os.name != "posix", reason="Windows cannot delete a file that SQLite has open"),
     pytest.mark.event_loops("asyncio"),
 ]
-
-TABLE = "CREATE TABLE IF NOT EXISTS t (n)"
-
-
-def database_with(path: Path, number: int, mode: str = "DELETE") -> Path:
-    with closing(sqlite3.connect(path)) as connection:
-        connection.executescript(f"PRAGMA journal_mode={mode}; {TABLE}; INSERT INTO t VALUES ({number})")
-    return path
 
 
 async def test_a_relay_reports_a_replaced_file_and_then_uses_the_new_one(tmp_path):
@@ -107,12 +100,6 @@ async def test_a_batch_during_which_the_file_of_an_engine_is_replaced_does_not_c
         with pytest.raises(StorageError, match="does not count as stored"):
             await advance(view, 0, lambda: database_with(tmp_path / "new.db", 2).replace(path))
     await engine.dispose()
-
-
-def shop_at(path: Path, number: int = 1) -> Path:
-    with closing(sqlite3.connect(database_with(path, number, "WAL"))) as connection, connection:
-        Outbox(Placed).create_table(connection)
-    return path
 
 
 @asynccontextmanager
@@ -219,11 +206,6 @@ async def test_checkpoints_a_new_time_and_a_vacuum_are_no_loss(tmp_path):
                 os.utime(path, (number, number))
                 await add()
             assert other.execute("SELECT count(*) FROM calliope_outbox").fetchall() == [(60,)]
-
-
-def add_with(connection: sqlite3.Connection) -> None:
-    with connection:
-        Outbox(Placed).add(connection, "order", Placed(1))
 
 
 @pytest.mark.parametrize("is_new", [False, True])

@@ -4,7 +4,7 @@ import pytest
 
 from calliope.domain import Outbox, OutboxError
 from tests.outboxes import Placed, Shop, in_journal
-from tests.unit.domain.outbox.test_relay import interrupted
+from tests.unit.domain.outbox.shops import interrupted
 
 pytestmark = pytest.mark.anyio
 

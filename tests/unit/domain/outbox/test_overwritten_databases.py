@@ -8,7 +8,7 @@ import pytest
 
 from calliope.domain import Outbox
 from tests.outboxes import Placed
-from tests.unit.domain.outbox.test_lost_databases import add_with, shop_at
+from tests.unit.domain.outbox.shops import add_with, shop_at
 
 
 def test_a_large_first_transaction_and_its_rollback_are_no_copy(tmp_path, caplog):

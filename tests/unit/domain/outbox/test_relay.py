@@ -11,29 +11,14 @@ from calliope.copying import back_up, restore
 from calliope.domain import OutboxError
 from calliope.domain.outbox import table
 from calliope.domain.reacting import leader_election
-from calliope.errors import StorageError
 from calliope.streams.event_stream import system_clock
 from tests.outboxes import Placed, Registered, Shop, numbers
 from tests.samples import for_each_sample
 from tests.unit.domain.away import AwayStore, journal_on
+from tests.unit.domain.outbox.shops import interrupted
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
-
-
-async def interrupted(shop, journal, *, is_stored):
-    """Let a relay fail at its first append, before or after the journal has the event."""
-    append = journal.store.append_jointly
-
-    async def fail(request):
-        if is_stored:
-            await append(request)
-        raise StorageError("the connection was lost")
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(journal.store, "append_jointly", fail)
-        with pytest.raises(StorageError):
-            await shop.relay(journal).catch_up()
 
 
 @pytest.mark.parametrize("limit", [("BATCH_ROWS_MAX", 3), ("BATCH_BYTES_MAX", 1)])

@@ -14,7 +14,7 @@ from calliope.retention.ledger import change_ledger
 from calliope.stores import notes
 from tests.outboxes import Placed, Shop, numbers
 from tests.samples import STORED
-from tests.unit.domain.outbox.test_relay import interrupted
+from tests.unit.domain.outbox.shops import interrupted
 
 pytestmark = pytest.mark.anyio
 

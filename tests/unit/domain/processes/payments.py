@@ -1,8 +1,11 @@
 """A payment process, a desk that receives its commands, and a clock that only tests advance."""
 
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any
+
+import pytest
 
 from calliope import Journal, RecordedEvent
 from calliope.domain import Rejection
@@ -143,3 +146,10 @@ class World:
 
     async def recorded(self, *types: type) -> list[Any]:
         return [record.data async for record in self.journal.records(types=types, event_type=ProcessEvent)]
+
+
+@pytest.fixture
+async def world() -> AsyncIterator[World]:
+    clock, set_back = ManualClock(1_000_000), [0]
+    async with Journal.open("memory://", clock=lambda: round(clock.now() * 1_000_000) - set_back[0]) as journal:
+        yield World(journal, clock, set_back)

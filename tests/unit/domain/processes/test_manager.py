@@ -1,6 +1,5 @@
 """Process managers: events lead to commands and deadlines, each once, even if a program stops in between."""
 
-from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -18,7 +17,6 @@ from calliope.domain.processes.process import Process, Send, SetDeadline
 from calliope.domain.reacting.following import Checkpoint
 from calliope.stores.memory import MemoryStore
 from calliope.stores.protocol import Page
-from calliope.testing import ManualClock
 from tests.unit.domain.processes.payments import (
     MINUTE,
     Cancel,
@@ -38,15 +36,9 @@ from tests.unit.domain.processes.payments import (
     refused,
     rest,
 )
+from tests.unit.domain.processes.payments import world as world
 
 pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-async def world() -> AsyncIterator[World]:
-    clock, set_back = ManualClock(1_000_000), [0]
-    async with Journal.open("memory://", clock=lambda: round(clock.now() * 1_000_000) - set_back[0]) as journal:
-        yield World(journal, clock, set_back)
 
 
 async def test_an_event_leads_to_a_command(world: World) -> None:

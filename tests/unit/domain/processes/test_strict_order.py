@@ -8,7 +8,6 @@ import pytest
 
 from calliope import UntypedEvent
 from calliope.domain import ParkedEvents
-from tests.unit.domain.processes import test_manager
 from tests.unit.domain.processes.payments import (
     MINUTE,
     Cancel,
@@ -21,10 +20,9 @@ from tests.unit.domain.processes.payments import (
     react,
     rest,
 )
+from tests.unit.domain.processes.payments import world as world
 
 pytestmark = pytest.mark.anyio
-
-world = test_manager.world
 
 
 def failing_at(broken):

@@ -13,8 +13,7 @@ from calliope.domain import AtLeastOnce, JournalOffsets, ProjectionOrderError, P
 from calliope.domain.projections.reports import Disorder
 from calliope.inspection.followers import followers_of
 from replication.commands.lag import show_lag
-from tests.unit.domain.projections.test_replays import Listing, conflict, journal
-from tests.unit.domain.projections.test_sites import NotRebuilt
+from tests.unit.domain.projections.conflicts import Listing, NotRebuilt, conflict, journal
 
 __all__ = ["journal"]
 

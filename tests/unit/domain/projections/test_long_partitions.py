@@ -23,7 +23,7 @@ from calliope.domain import (
 from calliope.domain.projections import reading_ahead
 from calliope.domain.sql_view import SqlView
 from tests.unit.calliope.replicas import opened_journals, send
-from tests.unit.domain.projections.test_replays import Noted
+from tests.unit.domain.projections.conflicts import Noted
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

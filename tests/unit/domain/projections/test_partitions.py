@@ -11,7 +11,6 @@ from calliope import Journal
 from calliope.domain import (
     AtLeastOnce,
     InMemory,
-    JournalOffsets,
     ParkedEvents,
     PartitionsError,
     Projection,
@@ -26,16 +25,11 @@ from calliope.flow import ManualClock
 from calliope.inspection.erasures import give_up_view, unfinished_views
 from calliope.inspection.followers import followers_of
 from calliope.personal import Personal
-from tests.unit.calliope.sqlite.damaged_journals import execute
-from tests.unit.domain.projections.of_numbers import Counted, Failing
+from tests.unit.domain.projections.of_numbers import Failing
+from tests.unit.domain.projections.partitions import STREAMS, count, damage_the_second_of_eight, mails
 from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
-
-STREAMS = [
-    next(f"s-{number}" for number in range(99) if Partition("", index, 4).has(f"s-{number}")) for index in range(4)
-]
-"""One stream of each of four partitions."""
 
 
 @dataclass(frozen=True)
@@ -49,28 +43,6 @@ def _short_pauses(monkeypatch):
     monkeypatch.setattr(leader_election, "LOOK_SECONDS", 0.01)
     monkeypatch.setattr(leader_election, "RENEW_SECONDS", 0.05)
     monkeypatch.setattr(sharing, "LOOK_SECONDS", 0.01)
-
-
-def mails(journal, sent, partitions=4, handler=lambda record, sent: sent.append(record.data.n), **settings):
-    target = AtLeastOnce(sent, JournalOffsets(journal))
-    projection = Projection("mails", journal, target, partitions=partitions, attempts=1, **settings)
-    projection.on(Counted)(handler)
-    return projection
-
-
-async def count(journal, numbers) -> int:
-    """Store each number in the partition that it has modulo 4; return the last position."""
-    for number in numbers:
-        reply = await journal.event_stream(STREAMS[number % 4], Counted).persist(Counted(number))
-    return reply.position
-
-
-async def damage_the_second_of_eight(path) -> tuple[int, int]:
-    """Write a journal with the numbers 0 to 7; return the positions of the damaged 1 and of the 7."""
-    async with Journal.open(path) as journal:
-        last = await count(journal, range(8))
-    execute(path, f"UPDATE event SET payload = x'80' WHERE position = {last - 6}")
-    return last - 6, last
 
 
 def test_the_partition_of_a_stream_never_changes():

@@ -23,11 +23,11 @@ from calliope.domain import (
 from calliope.testing import ManualClock
 from tests.unit.calliope.replicas import exchange, opened_journals
 from tests.unit.domain.accounts import ACCOUNT, Account, AccountEvent, Deposit, Deposited, Open, Withdraw, Withdrawn
+from tests.unit.domain.projections.conflicts import Bookings, NotRebuilt
 
 pytestmark = pytest.mark.anyio
 
 Accounts = Repository[Account, Any, AccountEvent]
-Bookings = list[tuple[str, int]]
 
 
 def covered(account: Account, change: Change[AccountEvent]) -> Sequence[AccountEvent]:
@@ -283,10 +283,3 @@ async def test_tags_would_hide_events_that_decide(sites: Any) -> None:
     journals, repositories = sites
     with pytest.raises(ValueError, match="cannot be combined with tags"):
         booking(journals[0], InMemory(list), tags="vip", accepted_by=repositories[0])
-
-
-class NotRebuilt:
-    """A target that forwards to another one, but cannot be rebuilt."""
-
-    def __init__(self, target: InMemory[Bookings]) -> None:
-        self.offset, self.lineage, self.transaction = target.offset, target.lineage, target.transaction

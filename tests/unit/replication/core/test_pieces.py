@@ -11,7 +11,7 @@ from replication.core.messages import Cursor, LargeChunk, Piece, PieceRequest, S
 from replication.core.settings import Settings
 from replication.core.snapshots.progress import SnapshotProgress
 from tests.unit.replication.core.replicas import Replica, connect, converse, disconnect
-from tests.unit.replication.core.test_snapshots import assert_equal, new, old, step_until
+from tests.unit.replication.core.transfers import assert_equal, new, old, step_until
 
 
 def large(seed: int = 0) -> StoredState:

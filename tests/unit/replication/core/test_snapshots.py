@@ -1,7 +1,5 @@
 """Replicas that need deleted log entries get states instead: in chunks, resumable, and from any peer that has them."""
 
-from collections.abc import Callable
-
 import pytest
 
 from calliope.stores.replica_store import LogPage, StoredState
@@ -20,47 +18,19 @@ from replication.core.messages import (
 from replication.core.settings import Settings
 from replication.engine.progress_log import ProgressLog
 from tests.unit.replication.core.replicas import Replica, connect, converse, digest, disconnect, entry, vector
-
-STATES = {key: StoredState(key, "gcounter", key.encode()) for key in ("a", "b", "c", "d", "e")}
-
-
-def old(replica_id: str = "anna", settings: Settings | None = None) -> Replica:
-    """A replica that deleted its operations 1 to 3, written between two events; its states contain them."""
-    old = Replica(replica_id, settings=settings)
-    old.write_event().write(2).write_event().write()
-    old.states = dict(STATES)
-    return old.compact(3)
-
-
-def new(settings: Settings | None = None) -> Replica:
-    return Replica("zoe", settings=settings)
-
-
-def step(*replicas: Replica, steps: int) -> None:
-    """Deliver a number of messages."""
-    converse(*replicas, steps=steps)
-
-
-def step_until(one: Replica, other: Replica, has_come: Callable[[], bool]) -> None:
-    """Deliver messages until a condition is true."""
-    for _ in range(100):
-        if has_come():
-            return
-        step(one, other, steps=1)
-    raise AssertionError("it never came")
-
-
-def assert_equal(one: Replica, other: Replica) -> None:
-    assert one.held == other.held
-    assert one.states == other.states
-    assert events(one) == events(other)
-    assert one.refused == other.refused == []
-
-
-def events(replica: Replica) -> list[tuple[str, int]]:
-    page = replica.log.page(vector(), 0, 1 << 30)
-    return [(entry.log_id, entry.number) for entry in page.entries if entry.kind == "events"]
-
+from tests.unit.replication.core.transfers import (
+    CUT,
+    STATES,
+    asking,
+    assert_equal,
+    chunk,
+    events,
+    new,
+    old,
+    staged,
+    step,
+    step_until,
+)
 
 # Complete transfers ---------------------------------------------------------------------------------------------------
 
@@ -259,26 +229,6 @@ def test_a_snapshot_continues_after_a_part_could_not_be_stored(kind):
 
 
 # Invalid answers ------------------------------------------------------------------------------------------------------
-
-
-def asking() -> Replica:
-    """A replica that requested states from anna."""
-    zoe = new().meet("anna", vector(anna=5), floor=vector(anna=3))
-    zoe.meet("ben")
-    return zoe
-
-
-BEGINNING, CUT = Cursor(), vector(anna=5)
-
-
-def chunk(cursor=BEGINNING, cut=CUT, states=(), entries=(), following=None, reach=CUT) -> SnapshotChunk:
-    return SnapshotChunk(cursor, cut, tuple(states), tuple(entries), following, reach)
-
-
-def staged(replica: Replica) -> list[str]:
-    """Return the keys whose states are stored as parts, but not merged."""
-    assert replica.states == {}
-    return [state.key for part in replica.parts.values() for state in part.states]
 
 
 def test_a_chunk_that_was_not_requested_is_ignored():

@@ -7,17 +7,7 @@ from crdts import VersionVector
 from replication.core.effects import Install, MergeStates, Read, ReadStates, Remember, Stage
 from replication.core.messages import Cursor, Digest, Entries, Fence, SnapshotChunk, SnapshotRequest
 from tests.unit.replication.core.replicas import Replica, connect, converse, digest, disconnect, entry, vector
-from tests.unit.replication.core.test_snapshots import (
-    CUT,
-    STATES,
-    asking,
-    assert_equal,
-    chunk,
-    new,
-    old,
-    staged,
-    step_until,
-)
+from tests.unit.replication.core.transfers import CUT, STATES, asking, assert_equal, chunk, new, old, staged, step_until
 
 ALL_STATES = Cursor(None, 0)
 

@@ -12,9 +12,8 @@ from calliope.inspection import activity, process_list
 from replication.http_api.page import event_routes, process_routes
 from replication.http_api.server import Access, Rights, Token
 from tests.outboxes import Shop
-from tests.unit.domain.test_inspection import MORNING, Ordered, Paid, persist
-from tests.unit.domain.test_inspection_of_running_programs import DEADLINE, record
-from tests.unit.replication.http_api.test_web_page import TOKEN, page_of
+from tests.unit.domain.inspected import DEADLINE, MORNING, Ordered, Paid, persist, record
+from tests.unit.replication.http_api.responses import TOKEN, page_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -6,27 +6,10 @@ import re
 import pytest
 
 from calliope import CorruptJournalError
-from replication.http_api.cluster.metrics import CONTENT_TYPE
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, api, api_of, node_of, two_apis
+from tests.unit.replication.http_api.responses import samples
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
-
-SAMPLE = re.compile(r'^([a-z_]+)(\{(?:[a-z_]+="(?:[^"\\\n]|\\[\\"n])*",?)+\})? (-?[0-9.]+)$')
-
-
-async def samples(api):
-    async with api.client.get("/metrics") as response:
-        assert response.headers["Content-Type"] == CONTENT_TYPE
-        lines = (await response.text()).splitlines()
-    found = {}
-    for line in lines:
-        if line.startswith("#"):
-            continue
-        name, labels, value = SAMPLE.fullmatch(line).groups()
-        assert f"# TYPE {name} {'counter' if name.endswith('_total') else 'gauge'}" in lines
-        assert any(other.startswith(f"# HELP {name} ") for other in lines)
-        found[name + (labels or "")] = float(value)
-    return found
 
 
 async def test_the_members_are_listed_with_their_lag():

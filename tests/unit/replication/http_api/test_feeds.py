@@ -17,35 +17,14 @@ from replication.http_api.feeds import FEEDS
 from replication.http_api.keys.feed_elements import FeedElements
 from replication.http_api.server import Access, Rights, Token, serving
 from tests.unit.replication.http_api.http_nodes import api
+from tests.unit.replication.http_api.responses import PATIENCE_SECONDS, feed, next_element, next_line
 from tests.unit.replication.keys.replicators import written
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
-PATIENCE_SECONDS = 20.0
-
 
 async def say(api, text, stream="room"):
     return await api.post(f"/streams/{stream}/events", type="Said", data={"text": text})
-
-
-@asynccontextmanager
-async def feed(api, path, **headers):
-    with anyio.fail_after(PATIENCE_SECONDS):
-        async with api.client.get(path, headers=headers) as response:
-            assert response.status == 200, await response.text()
-            yield response
-
-
-async def next_line(response):
-    while True:
-        line = await response.content.readline()
-        assert line, "the feed has ended"
-        if line.strip():
-            return line.decode().rstrip("\n")
-
-
-async def next_element(response):
-    return json.loads(await next_line(response))
 
 
 async def next_text(response):

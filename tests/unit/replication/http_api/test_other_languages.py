@@ -1,19 +1,12 @@
 """Clients that have only HTTP: they follow a text in UTF-16 units, and take over the rights of a removed replica."""
 
-import json
-
 import pytest
 
 from crdts import LWWRegister, ORMap, Text
 from tests.unit.replication.http_api.http_nodes import api, two_apis
+from tests.unit.replication.http_api.responses import next_changes
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
-
-
-async def next_changes(response):
-    while not (line := (await response.content.readline()).strip()):
-        pass
-    return json.loads(line)["changes"]
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from yarl import URL
 
 from replication.keys.states.old_forgetting import NOTICE
 from tests.unit.replication.http_api.http_nodes import api
-from tests.unit.replication.http_api.test_web_page import page_of
+from tests.unit.replication.http_api.responses import page_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -22,7 +22,7 @@ from replication.http_api.rights import OPEN, needed_by
 from replication.http_api.route_declarations import FEED, taken_by
 from replication.http_api.server import Access, RefusedRequestError, Rights, Token, answer, application, guarded
 from tests.unit.replication.http_api.http_nodes import api
-from tests.unit.replication.http_api.test_feeds import PATIENCE_SECONDS, feed, next_element, next_line
+from tests.unit.replication.http_api.responses import PATIENCE_SECONDS, feed, next_element, next_line
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

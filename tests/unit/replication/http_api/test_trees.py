@@ -4,7 +4,7 @@ import pytest
 
 from crdts import RichText, Text, Tree
 from tests.unit.replication.http_api.http_nodes import api
-from tests.unit.replication.http_api.test_other_languages import next_changes
+from tests.unit.replication.http_api.responses import next_changes
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -1,59 +1,17 @@
 """The web page at `/ui`: which requests it accepts, and the data that it shows."""
 
 import json
-from contextlib import asynccontextmanager
 
-import aiohttp
 import pytest
 
-from calliope import Journal
-from calliope.domain import AtLeastOnce, Decider, JournalOffsets, Projection, Repository
+from calliope.domain import AtLeastOnce, JournalOffsets, Projection
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.parked import Parked
 from replication.http_api.page import follower_routes
-from replication.http_api.page.settings import PageSettings
-from replication.http_api.server import serving_journal
-from tests.unit.domain.test_inspection import Ordered, Paid
+from tests.unit.domain.inspected import Ordered, Paid
+from tests.unit.replication.http_api.responses import TOKEN, page_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
-
-TOKEN = b"unguessable-0123456789"
-
-
-class Page:
-    """The page of a journal, as a browser uses it."""
-
-    def __init__(self, client, journal):
-        self.client = client
-        self.journal = journal
-
-    async def get(self, path, status=200, **parameters):
-        async with self.client.get(path, params=parameters) as response:
-            content = await response.json()
-            assert response.status == status, content
-            return content
-
-    async def post(self, path, status=200, headers=None, **body):
-        async with self.client.post(path, json=body, headers=headers) as response:
-            content = await response.json()
-            assert response.status == status, content
-            return content
-
-
-@asynccontextmanager
-async def page_of(token=b"", **settings):
-    def evolve(orders, event):
-        orders.append(event.order)  # in place, so the page must keep the state before an event apart
-        return orders
-
-    async with Journal.open("memory://") as journal:
-        orders = Repository(journal, Decider([], lambda command, state: command, evolve), Ordered | Paid)
-        page = PageSettings(aggregates=[orders], **settings)
-        async with (
-            serving_journal(journal, "127.0.0.1:0", token, page=page) as url,
-            aiohttp.ClientSession(url) as client,
-        ):
-            yield Page(client, journal)
 
 
 async def parked(journal):

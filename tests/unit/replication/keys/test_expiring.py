@@ -6,37 +6,10 @@ import anyio
 import pytest
 
 from crdts import ORSet
+from tests.unit.replication.keys.expiring import START, Cluster, Wall, add, store_with_an_expiring_cart, stored
 from tests.unit.replication.keys.replicators import exchange, names, new_store, running, two_replicas
 
 pytestmark = pytest.mark.anyio
-
-START = 1_800_000_000
-
-
-class Wall:
-    """The time of a replica, which moves with the test."""
-
-    def __init__(self, replica, start=START):
-        self.now, self._clock = start, replica.clock
-        time = replica.replicator.clocks
-        time._wall_clock = replica.replicator._committing._clock = lambda: int(self.now * 1_000_000)
-
-    async def advance(self, seconds):
-        self.now += seconds
-        await self._clock.advance(seconds)
-        await anyio.wait_all_tasks_blocked()
-
-
-async def add(replica, key):
-    await replica.replicator.update(key, ORSet, lambda cart: cart.add("milk"))
-    await anyio.wait_all_tasks_blocked()
-
-
-async def stored(replica):
-    """Return the keys that are not deleted, whatever the replica's clock shows."""
-    keys = replica.replicator._keys
-    await keys.reach()
-    return [key for key in ("cart", "other") if (await keys.look(key)).is_listed]
 
 
 @pytest.mark.slow
@@ -70,22 +43,6 @@ async def test_the_time_can_be_changed_or_taken_back():
         assert await names(a) == ["deleted", "later", "never"]
         await wall.advance(60)
         assert await names(a) == ["deleted", "never"]
-
-
-class Cluster:
-    """The members of a cluster, one letter each."""
-
-    hub, is_behind = "", False
-
-    def __init__(self, members):
-        self._members, self.member_count = members, len(members)
-        self.alive = set()
-
-    def member_logs(self):
-        return dict.fromkeys(self._members, "")
-
-    def is_alive(self, replica_id):
-        return replica_id in self.alive
 
 
 async def test_a_time_that_is_set_during_the_deletion_stays():
@@ -132,22 +89,6 @@ async def test_the_only_member_deletes_the_keys_of_a_removed_one():
         await anyio.wait_all_tasks_blocked()
         await wall.advance(10)
         assert await stored(b) == []
-
-
-async def store_with_an_expiring_cart():
-    """Return the store of a stopped replica, and an event. The next start finds its expiry times only after that."""
-    async with running() as a:
-        Wall(a)
-        await add(a, "cart")
-        await a.replicator.expire("cart", 10)
-    listed, states = anyio.Event(), a.store.states
-
-    async def slow_states(**selection):
-        await listed.wait()
-        return await states(**selection)
-
-    a.store.states = slow_states
-    return a.store, listed
 
 
 async def test_a_deletion_right_after_a_start_removes_the_time():

@@ -1,6 +1,6 @@
 """A deleted key leaves nothing behind once all replicas know of the deletion, and its users do not notice."""
 
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 
 import anyio
@@ -15,7 +15,8 @@ from replication.errors import KeyTypeError, VersionNotKeptError
 from replication.keys.states.endings import FORGETS
 from replication.keys.writes import tidying
 from replication.keys.writes.forgetting import RETRY_SECONDS
-from replication.keys.writes.tidying import ROUND_SECONDS, TURN_ROUNDS
+from replication.keys.writes.tidying import ROUND_SECONDS
+from tests.unit.replication.keys.forgetting import replica, rest, stored
 from tests.unit.replication.keys.replicators import EVERYTHING, exchange, names, new_store, running, send, value_of
 
 pytestmark = pytest.mark.anyio
@@ -25,41 +26,6 @@ class Notes(GSet, type_name="NotesThatAreForgotten"):
     """A type that some programs do not know."""
 
     __slots__ = ()
-
-
-class Cluster:
-    """The members that a replica knows, by their stores."""
-
-    def __init__(self, *stores):
-        self.stores = stores
-        self.snapshot_cut = None
-
-    @property
-    def forgettable(self):
-        held = self.stores[0].vector
-        for store in self.stores[1:]:
-            held = held.meet(store.vector)
-        return held
-
-
-@asynccontextmanager
-async def replica(store=None, *members, log_id="a~01"):
-    store = store or await new_store(log_id)
-    cluster = Cluster(store, *members)
-    async with running(store, forgetting=cluster) as started:
-        started.cluster = cluster
-        yield started
-
-
-async def rest(a, rounds=TURN_ROUNDS + 2):
-    """Let a replica do what is due, and store the result."""
-    await a.replicator.checkpoint()
-    await a.clock.advance(ROUND_SECONDS * rounds)
-    await a.replicator.checkpoint()
-
-
-async def stored(a):
-    return [state.key for state in await a.store.states(limit=100)]
 
 
 async def add(a, key, element, crdt_type=ORSet):

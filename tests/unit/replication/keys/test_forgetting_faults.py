@@ -1,8 +1,7 @@
 """Forgetting destroys nothing when types are unknown, saves fail, states are invalid or peers make mistakes."""
 
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 
-import anyio
 import pytest
 
 from calliope.errors import StorageError
@@ -10,11 +9,10 @@ from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, MalformedOperationError, ORSet
 from crdts.forgetting import Ending
-from replication.engine.persist_lane import PersistLane
 from replication.keys.states.endings import forgetting
 from replication.keys.states.key_state import KeyState
-from tests.property.forgetting_stories import Replica
-from tests.unit.replication.keys.replicators import EVERYTHING, send
+from tests.unit.replication.keys.forgetting import add, cluster, export, settle, take, value
+from tests.unit.replication.keys.replicators import send
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -44,48 +42,11 @@ def blind(monkeypatch):
     return names
 
 
-@asynccontextmanager
-async def cluster(names):
-    with anyio.fail_after(300):
-        async with anyio.create_task_group() as tasks:
-            replicas = [Replica(name, tasks) for name in names]
-            for replica in replicas:
-                await replica.start()
-            yield replicas
-            tasks.cancel_scope.cancel()
-
-
-async def add(replica, key, x):
-    await replica.replicator.update(key, ORSet, lambda s: s.add(x))
-
-
-async def value(replica, key):
-    return set((await replica.replicator.get(key, ORSet)).value)
-
-
-async def settle(replica):
-    for _ in range(3):
-        await replica.rest(41)
-
-
 async def forget_one(replica, key="gone"):
     await add(replica, key, 0)
     await replica.replicator.delete(key)
     await settle(replica)
     assert (await replica.replicator._keys.look(key)).is_empty
-
-
-async def export(replica):
-    return replica.store.vector, (await replica.replicator.export_states("", EVERYTHING)).states
-
-
-async def take(replica, cut, states):
-    lane = PersistLane.__new__(PersistLane)
-    lane._replicator = replica.replicator
-    replica.snapshot_cut = cut
-    await lane._merge(states)
-    await replica.replicator.install(cut)
-    replica.snapshot_cut = None
 
 
 async def upgrade(replica, blind):

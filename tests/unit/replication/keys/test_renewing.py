@@ -9,8 +9,8 @@ import pytest
 from crdts import LWWMap, Operation, ORSet
 from replication.keys import expiring
 from replication.keys.expiry_times import register_of
+from tests.unit.replication.keys.expiring import START, Cluster, Wall, add, store_with_an_expiring_cart, stored
 from tests.unit.replication.keys.replicators import Peers, names, new_store, running, value_of, written
-from tests.unit.replication.keys.test_expiring import START, Cluster, Wall, add, store_with_an_expiring_cart, stored
 
 pytestmark = pytest.mark.anyio
 

@@ -10,8 +10,8 @@ from replication.keys import expiry_times
 from replication.keys.expiry_times import register_of, times_in
 from replication.keys.following import expired_keys
 from tests.unit.replication.keys.copies import Copy
+from tests.unit.replication.keys.expiring import START, Wall, add
 from tests.unit.replication.keys.replicators import exchange, names, running, two_replicas, written
-from tests.unit.replication.keys.test_expiring import START, Wall, add
 
 pytestmark = pytest.mark.anyio
 

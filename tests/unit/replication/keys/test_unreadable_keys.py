@@ -16,8 +16,8 @@ from replication import EndOfPresent, KeyTypeError, UnreadableKey, UnreadableKey
 from replication.keys.states.endings import ANEW
 from replication.keys.states.skipped import SKIPPED
 from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
+from tests.unit.replication.keys.expiring import Wall
 from tests.unit.replication.keys.replicators import EVERYTHING, names, new_store, running, send, value_of, written
-from tests.unit.replication.keys.test_expiring import Wall
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

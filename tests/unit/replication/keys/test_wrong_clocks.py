@@ -9,8 +9,8 @@ import pytest
 from crdts import GCounter, LWWRegister, ORSet
 from replication import UnconfirmedExpiryError
 from replication.keys.expiring import GRACE_SECONDS, RETRY_SECONDS
+from tests.unit.replication.keys.expiring import START, Cluster, Wall, add, stored
 from tests.unit.replication.keys.replicators import Peers, exchange, names, new_store, running, send, value_of
-from tests.unit.replication.keys.test_expiring import START, Cluster, Wall, add, stored
 
 pytestmark = pytest.mark.anyio
 

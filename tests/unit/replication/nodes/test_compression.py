@@ -5,40 +5,29 @@ from contextlib import asynccontextmanager
 from random import Random
 
 import anyio
-import msgspec
 import pytest
 
 from calliope.shared_keys.stream import STREAM_ID
 from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import LWWRegister, Text, VersionVector
 from replication import Node, Settings, wire
-from replication.core.messages import Digest, Entries, Message, Piece, Row
+from replication.core.messages import Digest, Entries, Piece, Row
 from replication.engine.compression import (
     BYTES_PER_SECOND,
     DICTIONARY_BYTES_MAX,
     INFLATED_BYTES_MAX,
-    Compressor,
     Inflater,
     is_compressed,
 )
 from replication.engine.greeting import Greeting
-from replication.errors import ConnectionLostError, MalformedMessageError
+from replication.errors import MalformedMessageError
 from replication.transports.memory import MemoryConnection, MemoryNetwork
+from tests.unit.replication.nodes.compressed import NOTE, Sender, fork_in_a_later_digest, reason_of_the_end
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PIECE = Piece(1, 0, b"abc" * 1000)
 PACKED = zlib.compress(wire.encode(PIECE))
-NOTE = "milk, tea and bread. " * 500
-
-
-class Sender:
-    def __init__(self, *, is_ordered: bool = True) -> None:
-        self.now = 0.0
-        self._compressor = Compressor(lambda: self.now, is_ordered=is_ordered)
-
-    def __call__(self, message: Message) -> bytes:
-        return self._compressor.compressed(message, wire.encode(message))
 
 
 def digest(seed: int, log_count: int = 100) -> Digest:
@@ -183,31 +172,11 @@ async def greeted(network: MemoryNetwork) -> MemoryConnection:
     return connection
 
 
-async def reason_of_the_end(connection) -> str:
-    try:
-        while True:
-            await connection.receive()
-    except ConnectionLostError as error:
-        return str(error)
-
-
 async def test_a_node_without_compression_inflates_nothing():
     async with opening() as (opened, network), opened("a", compress=False):
         connection = await greeted(network)
         await connection.send(b"\0" + PACKED)
         assert "has compression turned off" in await reason_of_the_end(connection)
-
-
-def fork_in_a_later_digest(node: Node, peer: str) -> list[bytes]:
-    """Return two compressed digests. Only a checksum in the second shows that the peer has another last entry."""
-    send, store = Sender(), node.journal.store
-    neighbours = tuple(f"neighbour-{number}" for number in range(40))
-    first = Digest(Row(peer, 1, f"{peer}~1", VersionVector(), ""), VersionVector(), neighbours=neighbours)
-    own = msgspec.structs.replace(first.own, vector=VersionVector({store.log_id: store.vector[store.log_id]}))
-    sent = [send(first), send(msgspec.structs.replace(first, own=own, checksums=b"fork"))]
-    with pytest.raises(MalformedMessageError):
-        Inflater(is_allowed=True).inflated(sent[1])  # it needs the first
-    return sent
 
 
 async def test_a_fork_is_found_in_a_digest_that_refers_to_the_one_before():

@@ -1,7 +1,6 @@
 """A replica that was restored from a backup starts a new log, however old the backup is. Others keep their log."""
 
 import shutil
-from dataclasses import dataclass
 from itertools import permutations
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from replication import Node
 from replication.transports.memory import MemoryNetwork
 from tests.marks import lose_all_marks, reboot
 from tests.other_program import other_program
+from tests.unit.replication.nodes.restoring import Noted, copied, walk_on
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -22,11 +22,6 @@ async def walk(watch: Path, steps: int) -> str:
     """Count steps on a replica without peers; return the log that it wrote."""
     async with Node.open(watch, replica_id="watch") as node:
         return await walk_on(node, steps)
-
-
-async def walk_on(node: Node, steps: int) -> str:
-    await node.replicator.update("steps", PNCounter, lambda counter: counter.increment(steps))
-    return node.journal.store.log_id
 
 
 async def steps_after_meeting(watch: Path, home: Path) -> list[int]:
@@ -38,11 +33,6 @@ async def steps_after_meeting(watch: Path, home: Path) -> list[int]:
             Node.open(watch, replica_id="watch", transport=transports[1], peers=["home"]) as here,
         ):
             return [(await node.replicator.get("steps", PNCounter, replicas=2)).value for node in (there, here)]
-
-
-def copied(folder: Path, source: str, target: str, *ends: str) -> None:
-    for end in ("", "-mark", *ends):
-        shutil.copy(folder / f"{source}.db{end}", folder / f"{target}.db{end}")
 
 
 @pytest.mark.slow
@@ -172,11 +162,6 @@ async def test_an_entry_is_not_committed_while_the_earlier_mark_still_counts(tmp
         assert not node.journal.store.vector
         first = await walk_on(node, 1)
     assert await walk(tmp_path / "watch.db", 1) == first
-
-
-@dataclass(frozen=True)
-class Noted:
-    text: str
 
 
 async def note(journal: Journal, text: str) -> None:

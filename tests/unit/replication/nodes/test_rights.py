@@ -11,7 +11,7 @@ from crdts import BoundedCounter, GCounter, InsufficientRightsError, ORMap
 from replication import Node
 from replication.transports.memory import MemoryNetwork
 from tests.marks import lose_all_marks
-from tests.unit.replication.nodes.test_restored import copied
+from tests.unit.replication.nodes.restoring import copied
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -1,17 +1,19 @@
 """Nodes with records on a network that tests can cut."""
 
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, chdir
 from dataclasses import dataclass, field
 from datetime import date
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 
 import anyio
+from click.testing import CliRunner
 
 from calliope import Journal, ReplicatedEventStream
 from crdts import PNCounter, Text
 from replication import Node, Settings
+from replication.commands.application import application
 from replication.records import Collection, Records
 from replication.transports.memory import MemoryNetwork
 from tests.waiting import until
@@ -140,3 +142,28 @@ class DictTable:
         await anyio.lowlevel.checkpoint()
         if self.is_down:
             raise ConnectionError("the database is down")
+
+
+ODD_IDS = [
+    "../things2/a",
+    "a/b",
+    "/",
+    "'; DROP TABLE things --",
+    '"',
+    "%",
+    "a",
+    "A",
+    "a ",
+    "007",
+    "7",
+    "弁😀",
+    "a.*>\n",
+]
+
+
+async def command(folder, *arguments):
+    def run():
+        with chdir(folder):
+            return CliRunner().invoke(application, arguments, catch_exceptions=False)
+
+    return await anyio.to_thread.run_sync(run)

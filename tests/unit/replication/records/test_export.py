@@ -12,8 +12,7 @@ import pytest
 from calliope.event_log.csv_formulas import MARK, unguarded
 from crdts import GCounter
 from replication.records import StoredAs
-from tests.unit.replication.records.devices import Inspection, Part, key_of
-from tests.unit.replication.records.test_inspection import command
+from tests.unit.replication.records.devices import Inspection, Part, command, key_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

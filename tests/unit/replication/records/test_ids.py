@@ -14,25 +14,9 @@ from crdts import Text
 from replication.records import RecordExistsError, bulk
 from replication.records.following import Following
 from replication.records.shape import Shape
-from tests.unit.replication.records.devices import Inspection, Part, alone, pair
+from tests.unit.replication.records.devices import ODD_IDS, Inspection, Part, alone, pair
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
-
-ODD_IDS = [
-    "../things2/a",
-    "a/b",
-    "/",
-    "'; DROP TABLE things --",
-    '"',
-    "%",
-    "a",
-    "A",
-    "a ",
-    "007",
-    "7",
-    "弁😀",
-    "a.*>\n",
-]
 
 
 @dataclass

@@ -1,15 +1,12 @@
 """What tools show of keys and records, without a node and without the classes."""
 
 from collections import Counter
-from contextlib import chdir
 from functools import partial
 from io import StringIO
 from pathlib import Path
 
 import aiohttp
-import anyio
 import pytest
-from click.testing import CliRunner
 from rich.console import Console
 
 from calliope import Journal
@@ -17,13 +14,12 @@ from calliope.stores.replica_store import StoredState
 from crdts import GCounter, ORMap, ORSet
 from replication import Node
 from replication.commands import status
-from replication.commands.application import application
 from replication.http_api.server import serving, serving_journal
 from replication.keys.states.record import decode_record, encode_record
 from replication.records.inspection import journal_keys
 from replication.records.inspection.counts import count_keys
 from replication.records.inspection.journal_keys import found_keys
-from tests.unit.replication.records.devices import Inspection, Part, alone, key_of
+from tests.unit.replication.records.devices import Inspection, Part, alone, command, key_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -42,14 +38,6 @@ async def fill(device):
     await device.node.replicator.delete("deleted")
     await add(device.node, "cart")
     await (await device.records.collection("parts", Part)).insert(Part("valve"))
-
-
-async def command(folder, *arguments):
-    def run():
-        with chdir(folder):
-            return CliRunner().invoke(application, arguments, catch_exceptions=False)
-
-    return await anyio.to_thread.run_sync(run)
 
 
 def files_in(folder: Path):

@@ -14,7 +14,7 @@ from replication.keys.replicator import Replicator
 from replication.records import Records
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import in_virtual_time
-from tests.unit.replication.nodes.operation.test_sync_state import restore_hub
+from tests.unit.replication.nodes.operation.operators import restore_hub
 from tests.unit.replication.records.devices import Inspection
 
 

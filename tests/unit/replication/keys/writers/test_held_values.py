@@ -3,8 +3,8 @@
 import pytest
 
 from crdts import RGA, ORList, ORMap, Text
+from tests.unit.replication.keys.forgetting import cluster, settle
 from tests.unit.replication.keys.replicators import send
-from tests.unit.replication.keys.test_forgetting_faults import cluster, settle
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -6,8 +6,8 @@ import anyio
 import pytest
 
 from crdts import LWWMap
+from tests.unit.replication.keys.forgetting import cluster, settle
 from tests.unit.replication.keys.replicators import send
-from tests.unit.replication.keys.test_forgetting_faults import cluster, settle
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

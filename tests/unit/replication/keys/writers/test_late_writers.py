@@ -4,12 +4,13 @@ import pytest
 
 from calliope.errors import StorageFullError
 from calliope.stores.replica_store import StoredState
-from crdts import GCounter, Text
-from crdts.forgetting import Ending, ending_of
+from crdts import GCounter
+from crdts.forgetting import Ending
 from replication.keys.states.held_back import HeldBack
-from replication.keys.states.old_forgetting import NOTICE, LateWriters
+from replication.keys.states.old_forgetting import LateWriters
+from tests.unit.replication.keys.forgetting import add, cluster, export, settle, take, value
 from tests.unit.replication.keys.replicators import FaultyStore, send
-from tests.unit.replication.keys.test_forgetting_faults import add, cluster, export, settle, take, value
+from tests.unit.replication.keys.writers.old_forgetting import forget
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -17,19 +18,6 @@ pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 async def restart(replica):
     await replica.stop()
     await replica.start(new_log=False)
-
-
-async def forget(a, b, key="k"):
-    """Forget all writers of a key as 0.2.4 did, although the other one does not hold the deletion."""
-    await send(b.store, a.store)
-    await a.replicator.delete(key)
-    await a.replicator.update(NOTICE, Text, Text.clear)  # a text, so that this log never forgets it
-    updating, state = a.replicator._updating, await a.replicator._keys.state(key)
-    endings = {writer: ending_of(state.current.shown, writer) for writer in state.current.shown.version}
-    batch = updating._committing.gathering
-    updating._add_forgetting(batch, state, state.current, endings, forgets_itself=True)
-    await batch.outcome()
-    await settle(a)
 
 
 async def exchange(a, b):

@@ -5,9 +5,9 @@ import pytest
 
 from crdts import GCounter, ORMap, Text
 from replication.http_api.keys.observed import version_of
+from tests.unit.replication.keys.forgetting import cluster, settle
 from tests.unit.replication.keys.replicators import send
-from tests.unit.replication.keys.test_forgetting_faults import cluster, settle
-from tests.unit.replication.keys.writers.test_late_writers import forget
+from tests.unit.replication.keys.writers.old_forgetting import forget
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -7,8 +7,8 @@ from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, ORSet, RWSet, Text
 from crdts.forgetting import Ending
 from replication.keys.states.typed_state import TypedState
+from tests.unit.replication.keys.forgetting import add, cluster, export, settle, take, value
 from tests.unit.replication.keys.replicators import send
-from tests.unit.replication.keys.test_forgetting_faults import add, cluster, export, settle, take, value
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -3,8 +3,8 @@
 import pytest
 
 from crdts import LWWMap, VersionVector
+from tests.unit.replication.keys.forgetting import replica, rest, stored
 from tests.unit.replication.keys.replicators import exchange, new_store, written
-from tests.unit.replication.keys.test_forgetting import replica, rest, stored
 
 pytestmark = pytest.mark.anyio
 

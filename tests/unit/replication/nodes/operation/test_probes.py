@@ -2,15 +2,14 @@
 
 import anyio
 import pytest
-from click.testing import CliRunner
 
 from calliope import Journal, StorageError
 from calliope.stores.memory import MemoryStore
 from crdts import GCounter
 from replication import Node, Settings
-from replication.commands.application import application
 from replication.transports.memory import MemoryNetwork
 from tests.unit.replication.http_api.http_nodes import api, api_of
+from tests.unit.replication.nodes.operation.operators import status_of
 from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
@@ -39,10 +38,6 @@ async def until_readiness(node, reason):
         return reason in said and bool(reason) == bool(said)
 
     await until(is_reported, seconds=30)
-
-
-async def status_of(opened):
-    return await anyio.to_thread.run_sync(CliRunner().invoke, application, ["status", str(opened.client.make_url(""))])
 
 
 async def test_a_node_without_peers_is_ready_and_probes_need_no_token():

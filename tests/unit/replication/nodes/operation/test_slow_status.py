@@ -6,7 +6,7 @@ from crdts import GCounter
 from replication import Transfer
 from replication.core.exchange.transfers import Transfers
 from tests.unit.replication.http_api.http_nodes import two_apis
-from tests.unit.replication.nodes.operation.test_probes import status_of
+from tests.unit.replication.nodes.operation.operators import status_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -15,7 +15,7 @@ from replication.operation.syncing import PATIENCE_SECONDS
 from replication.transports.memory import MemoryTransport
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import add, in_virtual_time
-from tests.unit.replication.nodes.operation.test_sync_state import refuse_entries
+from tests.unit.replication.nodes.operation.operators import refuse_entries
 
 
 async def seconds_until_sync_fails(node, timeout=None) -> float:

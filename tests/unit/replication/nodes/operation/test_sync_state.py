@@ -24,6 +24,7 @@ from replication.operation.syncing import PATIENCE_SECONDS
 from replication.transports.memory import MemoryConnection
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import Cluster, in_virtual_time
+from tests.unit.replication.nodes.operation.operators import refuse_entries, restore_hub
 
 SAMPLE = Path(__file__).parents[4] / "data" / "stored" / "confirmations-1.json"
 
@@ -55,12 +56,6 @@ async def offline_again(cluster: Cluster, *, is_killed: bool = False) -> Node:
     return await cluster.start("device", "hub")
 
 
-async def restore_hub(cluster: Cluster, backup: MemoryStore) -> Node:
-    await cluster.stop("hub")
-    cluster.stores["hub"] = backup
-    return await cluster.start("hub")
-
-
 def watch_facts(monkeypatch, store: MemoryStore, errors: list[Exception]) -> list[bytes]:
     """Return the list of the stored confirmations. While there is an error, storing them fails."""
     stored, remember = [], MemoryStore.remember
@@ -74,17 +69,6 @@ def watch_facts(monkeypatch, store: MemoryStore, errors: list[Exception]) -> lis
 
     monkeypatch.setattr(MemoryStore, "remember", watched)
     return stored
-
-
-def refuse_entries(monkeypatch, store: MemoryStore) -> None:
-    receive = MemoryStore.receive
-
-    async def failing(self, entries, **options):
-        if self is store:
-            raise StorageFullError("the disk is full")
-        await receive(self, entries, **options)
-
-    monkeypatch.setattr(MemoryStore, "receive", failing)
 
 
 @pytest.mark.slow

@@ -5,7 +5,8 @@ processes, simulate clusters or draw many examples. With `--part`, a run has
 
 * every light test;
 * the heavy tests of the files in that part. A hash of its path assigns a file to a part, so a new file moves no other;
-* the heavy tests of the files that the latest commits have changed.
+* the heavy tests of the files that the latest commits have changed. A commit that changes more than `SWEEP_FILES` test
+  files, such as the renaming of a helper, adds none: they would take CI an hour. Run `make release-check` after it.
 
 `--part=latest` takes the part from the day of the latest commit. So a commit always gets the same part, and a run
 before a push tests what CI tests afterwards.
@@ -24,6 +25,8 @@ LIGHT_FOLDERS = ("tests/architecture/", "tests/contract/", "tests/unit/")
 
 LATEST_SECONDS = 4 * 3600
 """The latest commits are those of this time before the newest commit."""
+
+SWEEP_FILES = 50
 
 DAY_SECONDS = 24 * 3600
 
@@ -51,8 +54,8 @@ class Rotation:
         newest_seconds = int(self._git_log("-1", "--format=%ct"))
         self._part = newest_seconds // DAY_SECONDS % PARTS + 1 if part == "latest" else int(part)
         since = f"--since=@{newest_seconds - LATEST_SECONDS}"
-        changed = self._git_log(since, "--format=", "--name-only", "--", "tests/**/test_*.py")
-        self._changed = set(changed.splitlines()) - {""}
+        commits = self._git_log(since, "--format=%x00", "--name-only", "--", "tests/**/test_*.py").split("\0")
+        self._changed = {file for files in map(str.split, commits) if len(files) <= SWEEP_FILES for file in files}
 
     def pytest_report_header(self) -> str:
         others = sum(part_of(file) != self._part for file in self._changed)

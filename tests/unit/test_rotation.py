@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rotation import DAY_SECONDS, PARTS
+from tests.rotation import DAY_SECONDS, PARTS, SWEEP_FILES, part_of
 
 pytestmark = [
     pytest.mark.slow,
@@ -68,6 +68,16 @@ def test_the_files_of_the_latest_commits_run_whatever_their_part(repository):
     commit(repository, {"README.md": "a later commit"}, day=1)
 
     assert {f"{file}::test_it" for file in HEAVY_FILES} <= set(collected(repository))
+
+
+def test_a_commit_that_sweeps_over_many_files_adds_none_and_hides_no_other_commit(repository):
+    swept = [f"tests/integration/test_swept_{number}.py" for number in range(SWEEP_FILES + 1)]
+    commit(repository, dict.fromkeys(HEAVY_FILES, "def test_it(): pass\n"), day=1)
+    commit(repository, dict.fromkeys(swept, "def test_it(): pass\n"), day=1)
+
+    ran = {test.partition("::")[0] for test in collected(repository)}
+    assert set(HEAVY_FILES) <= ran
+    assert len({part_of(file) for file in ran.intersection(swept)}) == 1
 
 
 def test_a_test_has_the_same_id_alone_and_in_a_whole_run():

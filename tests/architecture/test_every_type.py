@@ -21,6 +21,7 @@ from replication.http_api.keys.operations import METHODS, change_of, shown_name
 from replication.records.fields import _BY_ANNOTATION, _BY_TYPE, _ONLY_IN_KEYS
 from tests.architecture.imports import ROOT
 from tests.property.choices import Choices
+from tests.property.crdt_mutants import MUTANTS
 from tests.property.crdt_subjects import SUBJECTS
 
 for module in walk_packages(crdts.__path__, "crdts."):  # also a module that no list names yet
@@ -74,7 +75,8 @@ def test_it_is_exported_and_found_by_its_stored_name(crdt_type):
     name = crdt_type.__name__
     assert name in crdts.__all__, "export it from crdts/__init__.py"
     assert getattr(crdts, name) is crdt_type
-    assert crdt_type.type_name == (name if name in STORED_WITHOUT_PREFIX else f"crdts.{name}")
+    stored_name = name if name in STORED_WITHOUT_PREFIX else f"crdts.{name}"
+    assert crdt_type.type_name == stored_name, f"give the class type_name={stored_name!r}"
     assert crdt_type.type_name in _types
     modules = [f"crdts.{each}" for each in _OWN_MODULES.split()]
     assert crdt_type.__module__ in [*modules, "crdts.counters.plain"], "add its module to _OWN_MODULES"
@@ -86,9 +88,15 @@ def test_it_has_a_specification_and_commands_for_the_random_stories(crdt_type):
 
 
 @every_type
+def test_it_has_a_planted_bug(crdt_type):
+    assert crdt_type in {mutant.__base__ for mutant in MUTANTS}, "add one to tests/property/crdt_mutants.py"
+
+
+@every_type
 def test_its_methods_can_be_called_over_http(crdt_type):
     name = crdt_type.__name__
-    assert shown_name(crdt_type.type_name) == name, "add it to METHODS"
+    assert name in METHODS, "add it to METHODS"
+    assert shown_name(crdt_type.type_name) == name
     assert all(callable(getattr(crdt_type, method)) for method in METHODS[name])
     assert change_of(name, "clear", [])[0] is crdt_type
 
@@ -96,7 +104,9 @@ def test_its_methods_can_be_called_over_http(crdt_type):
 @every_type
 def test_a_repair_carries_it(crdt_type):
     assert crdt_type.type_name in _CARRIERS, "add it to _CARRIERS"
-    assert counts_twice(crdt_type("a")) == (crdt_type.__name__ in COUNTING_TWICE), "add it here, or to _IDEMPOTENT"
+    assert counts_twice(crdt_type("a")) == (crdt_type.__name__ in COUNTING_TWICE), (
+        "add it to _IDEMPOTENT if repeating a change does no harm, and otherwise to COUNTING_TWICE here"
+    )
 
 
 @every_type
@@ -110,12 +120,15 @@ def test_it_has_undo_or_is_known_to_have_none(crdt_type):
 def test_records_take_it_or_are_known_to_refuse_it(crdt_type):
     is_field = crdt_type in (*_BY_TYPE.values(), *_BY_ANNOTATION)
     answers = [is_field, crdt_type.type_name in _ONLY_IN_KEYS, crdt_type.__name__ in IN_NO_RECORD]
-    assert sum(answers) == 1, "add it to replication/records/fields.py"
+    assert sum(answers) == 1, "make it a field in replication/records/fields.py, or add it to IN_NO_RECORD here"
 
 
 @every_type
 def test_a_function_that_returns_a_new_value_is_told_the_methods(crdt_type):
-    assert crdt_type.type_name.endswith(tuple(results._CALLS)), "add it to _CALLS in crdts/elements/results.py"
+    calls = next((calls for ending, calls in results._CALLS.items() if crdt_type.type_name.endswith(ending)), None)
+    advice = "add it to _CALLS in crdts/elements/results.py, where the first ending that matches counts"
+    assert calls, advice
+    assert [method for method in re.split(", | or ", calls) if not hasattr(crdt_type, method)] == [], advice
 
 
 @every_type
@@ -141,5 +154,7 @@ def test_the_manual_lists_it(crdt_type):
 
     name = crdt_type.__name__
     assert re.search(rf"^\|.*`{name}`.*\|$", page("replicas/crdts.md"), re.MULTILINE), "add it to the table of types"
-    assert f"::: crdts.{name}\n" in page("reference/crdts/simple.md") + page("reference/crdts/nested.md")
-    assert name in STORED_WITHOUT_PREFIX or f"`crdts.{name}`" in page("reference/stored-formats.md")
+    in_reference = f"::: crdts.{name}\n" in page("reference/crdts/simple.md") + page("reference/crdts/nested.md")
+    assert in_reference, "add it to a page in docs/reference/crdts"
+    has_format = name in STORED_WITHOUT_PREFIX or f"`crdts.{name}`" in page("reference/stored-formats.md")
+    assert has_format, "give it a row in docs/reference/stored-formats.md"

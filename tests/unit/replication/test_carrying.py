@@ -9,7 +9,7 @@ import pytest
 import crdts
 from crdts import Crdt, LWWMap, ORList, ORMap, ORSet, PNCounter, RichText, Text, Tree
 from crdts.maps import shown_at
-from replication.commands.repair.carrying import Actions, Carrier, Part
+from replication.commands.repair.carrying import _CARRIERS, Actions, Carrier, Part
 from replication.records.documents import read_document, write_document
 from tests.property.choices import Choices
 from tests.property.json_model import saves
@@ -107,6 +107,11 @@ def carried(part: Part) -> tuple[Any, list[str]]:
     carrier, target = Carrier(), part.target.copy("repair")
     carrier.carry(part._replace(target=target))
     return target.value, carrier.reasons
+
+
+def test_every_type_is_tried():
+    tried = {*MERGED, *SEQUENCES, "BoundedCounter"}  # its rights have a test of their own below
+    assert {name.removeprefix("crdts.") for name in _CARRIERS} == tried, "add it to MERGED or SEQUENCES"
 
 
 @pytest.mark.parametrize("name", [*MERGED, *SEQUENCES])

@@ -114,14 +114,21 @@ def checked_expiry(after: object) -> float | None:
     return float(seconds)
 
 
+def refuse_class_by_position(*arguments: object) -> None:
+    """Explain that `wait_until`, unlike `get`, takes the CRDT's class only as a keyword."""
+    for argument in arguments:
+        if isinstance(found := get_origin(argument) or argument, type) and issubclass(found, Crdt):
+            raise TypeError(
+                f"wait_until takes a key, a predicate and a timeout; pass the class as crdt_type={found.__name__}"
+            )
+
+
 def checked_predicate(predicate: object) -> Callable[[Any], object]:
     """Return a predicate if it can be called.
 
     Raises:
         TypeError: it cannot be called.
     """
-    if isinstance(found := get_origin(predicate) or predicate, type) and issubclass(found, Crdt):
-        raise TypeError(f"the predicate comes after the key; pass the class as crdt_type={found.__name__}")
     if not callable(predicate):
         raise TypeError(f"predicate must be a function of the value, not {predicate!r:.100}")
     return predicate

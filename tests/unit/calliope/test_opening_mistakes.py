@@ -29,6 +29,11 @@ async def test_each_wrong_way_to_open_names_the_right_one(tmp_path, kind):
     assert not [*tmp_path.iterdir()]
 
 
+def test_the_replicator_of_a_node_that_is_not_open_names_the_way_to_open_it():
+    with pytest.raises(AttributeError, match=r"not open.*`async with Node\.open"):
+        _ = Node.open("memory://", replica_id="a").replicator
+
+
 def test_a_plain_with_names_the_synchronous_journal():
     with pytest.raises(TypeError, match=r"calliope\.synchronous\.SyncJournal"), Journal.open("memory://"):
         pass

@@ -25,6 +25,8 @@ async def test_following_a_key_checks_the_named_type():
             await keys.wait_until("cart", len, crdt_type=Text)
         with pytest.raises(TypeError, match="crdt_type=ORSet"):
             await keys.wait_until("cart", ORSet, len)
+        with pytest.raises(TypeError, match="crdt_type=ORSet"):
+            await keys.wait_until("cart", len, ORSet)
         with pytest.raises(TypeError, match="not 'ORSet'"):
             keys.updates("cart", "ORSet")
 

@@ -15,6 +15,12 @@ LOG_TAIL_BYTES_MAX = 16 * 1024 * 1024
 _CLOSED = "the journal was closed while a reader waited for new log entries"
 
 
+def last_log_position(entries: Sequence[tuple[int, LogEntry]]) -> int:
+    """Return the log position of the last entry. There is at least one, and each comes with its position."""
+    position, _entry = entries[-1]
+    return position
+
+
 class LogTail:
     """The newest entries of a replica's log, each with its log position.
 

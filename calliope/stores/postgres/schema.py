@@ -28,6 +28,7 @@ Every table has a primary key or another replica identity: see `published.py`. T
 """
 
 import secrets
+from typing import NamedTuple
 
 from psycopg import errors
 from psycopg.sql import SQL, Identifier
@@ -137,7 +138,7 @@ def create_or_check(connection: Connection, address: PostgresAddress) -> str:
         _check_encoding(connection, address)
     else:
         add_replica_identities(connection, address.shown, "journal", "replica")
-    if found is None or found[0] < FORMAT_VERSION:
+    if found is None or found.format_version < FORMAT_VERSION:
         try:
             with connection.transaction():
                 _migrate(connection, address)
@@ -149,7 +150,7 @@ def create_or_check(connection: Connection, address: PostgresAddress) -> str:
     if found is None:
         raise JournalFormatError(f"{address.shown} has no journal in schema {address.schema!r}")
     add_tables_if_allowed(connection, address.shown)
-    return found[1]
+    return found.journal_id
 
 
 def place_of(connection: Connection) -> str:
@@ -168,7 +169,12 @@ def _check_encoding(connection: Connection, address: PostgresAddress) -> None:
         )
 
 
-def _found(connection: Connection, address: PostgresAddress) -> tuple[int, str] | None:
+class _FoundJournal(NamedTuple):
+    format_version: int
+    journal_id: str
+
+
+def _found(connection: Connection, address: PostgresAddress) -> _FoundJournal | None:
     """Return the format and id of the existing journal, or None."""
     exists = connection.execute("SELECT to_regclass(%s)", (f"{_quoted(address.schema)}.journal",)).fetchone()
     if exists == (None,):
@@ -186,7 +192,7 @@ def _found(connection: Connection, address: PostgresAddress) -> tuple[int, str] 
         raise JournalFormatError(
             f"{address.shown} is a journal of format {version}; this version of Calliope reads up to {FORMAT_OF_NODE}"
         )
-    return version, str(journal_id)
+    return _FoundJournal(version, str(journal_id))
 
 
 def lock_schema(connection: Connection, schema: str, seed: int) -> bool:
@@ -203,7 +209,7 @@ def _migrate(connection: Connection, address: PostgresAddress) -> None:
     if not address.durable:  # a crash may lose the last events of a relaxed journal, but not its tables
         connection.execute("SET LOCAL synchronous_commit TO local")
     found = _found(connection, address)
-    version = 0 if found is None else found[0]
+    version = 0 if found is None else found.format_version
     if not has_schema:
         connection.execute(SQL("CREATE SCHEMA {}").format(Identifier(address.schema)))
     for step in STEPS[version:]:

@@ -22,7 +22,7 @@ from calliope.runtime.setbacks import REMEDY
 from calliope.stores.conditions import JointAppend
 from calliope.stores.lanes.commit_lane import CommitLane
 from calliope.stores.lanes.read_lane import ReadLane
-from calliope.stores.log_tail import LogTail
+from calliope.stores.log_tail import LogTail, last_log_position
 from calliope.stores.postgres.additions import allow_node, allow_removals
 from calliope.stores.postgres.advance import Advance, advanced
 from calliope.stores.postgres.client.address import PostgresAddress
@@ -354,8 +354,8 @@ class PostgresStore(ReaderBacked[PostgresReader], ReplicaBacked):
             advance.log_jumped_to = log.state.position
         elif log.state.position > known:
             entries = reader.entries_after(known, FOREIGN_LOG_BYTES_MAX)
-            if entries and entries[-1][0] >= log.state.position:
-                advance.entries = [placed for placed in entries if placed[0] <= log.state.position]
+            if entries and last_log_position(entries) >= log.state.position:
+                advance.entries = [(position, entry) for position, entry in entries if position <= log.state.position]
             else:
                 advance.log_jumped_to = log.state.position
 

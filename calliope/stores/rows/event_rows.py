@@ -15,6 +15,7 @@ import struct
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate, chain, repeat
+from operator import itemgetter
 from typing import Final
 from zlib import crc32
 
@@ -58,6 +59,12 @@ NEW_LAST_POSITION: Final = 1
 
 COLUMNS = "position, sequence_number, event_count, type, timestamp, attributes, payload, checksum"
 ALL_COLUMNS = f"stream, {COLUMNS}"
+
+# `map` with one of these reads a column of a page faster than a comprehension does.
+_last_number = itemgetter(LAST_NUMBER)
+_event_count = itemgetter(EVENT_COUNT)
+_type_numbers = itemgetter(TYPE_NUMBERS)
+_payloads = itemgetter(PAYLOADS)
 
 _numbers = struct.Struct("<qqqq").pack
 _encode_types = msgspec.msgpack.Encoder().encode
@@ -319,7 +326,7 @@ class RowRun:
     def __init__(self, rows: Sequence[Row], reader: RowReader) -> None:
         self._rows = rows
         self._reader = reader
-        self._count = sum([row[EVENT_COUNT] for row in rows])
+        self._count: int = sum(map(_event_count, rows))
         self.last_position, self.last_sequence_number = rows[-1][LAST_POSITION], rows[-1][LAST_NUMBER]
 
     def __len__(self) -> int:
@@ -333,16 +340,16 @@ class RowRun:
     def typed_payloads(self) -> TypedPayloads:
         """Return the payloads, grouped by type."""
         rows = self._rows
-        kinds = {row[TYPE_NUMBERS] for row in rows}
+        kinds = set(map(_type_numbers, rows))
         if len(kinds) == 1 and isinstance(rows[0][TYPE_NUMBERS], int):
             ((stored_type, _, _),) = self._reader.parts_of_checked(rows[0])
             return TypedPayloads(
-                [stored_type] * self._count, {stored_type: array_of(self._count, [row[PAYLOADS] for row in rows])}
+                [stored_type] * self._count, {stored_type: array_of(self._count, list(map(_payloads, rows)))}
             )
         return put_together(part for row in rows for part in self._reader.parts_of_checked(row))
 
 
 def follow_one_another(rows: Sequence[Row]) -> bool:
     """Return whether rows follow one another without gaps in their sequence numbers."""
-    counts = [row[EVENT_COUNT] for row in rows]
-    return list(accumulate(counts[1:], initial=rows[0][LAST_NUMBER])) == [row[LAST_NUMBER] for row in rows]
+    counts = map(_event_count, rows[1:])
+    return list(accumulate(counts, initial=rows[0][LAST_NUMBER])) == list(map(_last_number, rows))

@@ -315,7 +315,8 @@ class NatsConnection:
             except (nats.errors.Error, StorageError, OSError) as error:  # this includes TimeoutError
                 reason = str(error) or "no answer"
                 nobody_listens = nobody_listens or isinstance(error, nats.errors.NoRespondersError)
-                takes_turns = answer.is_single and messages[-1][0].startswith(_READS)
+                subject, _data, _headers = messages[-1]
+                takes_turns = answer.is_single and subject.startswith(_READS)
                 if isinstance(error, SilentServerError):
                     await self._leave(client)
                 if pauses.over or self._closed:

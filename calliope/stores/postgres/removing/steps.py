@@ -150,6 +150,10 @@ def _delete_stream(connection: Connection, stream: int) -> None:
 def _joined(ranges: Iterable[PositionRange]) -> list[PositionRange]:
     joined: list[PositionRange] = []
     for first, last in sorted(ranges):
-        touches = bool(joined) and joined[-1][1] + 1 == first
-        joined.append((joined.pop()[0] if touches else first, last))
+        if joined:
+            previous_first, previous_last = joined[-1]
+            if previous_last + 1 == first:
+                joined[-1] = previous_first, last
+                continue
+        joined.append((first, last))
     return joined

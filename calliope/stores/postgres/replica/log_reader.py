@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
+from calliope.stores.log_tail import last_log_position
 from calliope.stores.postgres.replica.log import ENTRIES_AFTER, LOG, Connection, StoredLog, entries_of, stored_log
 from calliope.stores.replica.log_pages import LOG_PAGE_ENTRIES_MAX, gathered_page
 from calliope.stores.replica.stream_versions import StreamVersions, WriterVersion, decode_observed
@@ -92,7 +93,7 @@ class PostgresLogReader:
         entries = entries_of(rows)
         byte_count = sum([len(entry.body) for _, entry in entries])
         is_cut = len(entries) == LOG_PAGE_ENTRIES_MAX or byte_count > bytes_max
-        rest = LogPage([], entries[-1][0] if is_cut else end, head, _vector(floor))
+        rest = LogPage([], last_log_position(entries) if is_cut else end, head, _vector(floor))
         return gathered_page(entries, have, start=start, end=rest, bytes_max=bytes_max)
 
     def state(self, key: str) -> StoredState | None:

@@ -67,7 +67,7 @@ def take_step(reader: StreamReader, removal: Removal) -> Progress:
     rows = [] if goal is None else _next_rows(reader, stream_id, stream, removed, goal)
     if not rows:
         return Progress(removed)
-    position, through = rows[-1][:2]
+    position, through = rows[-1][LAST_POSITION], rows[-1][LAST_NUMBER]
     with _overwriting(connection):
         _delete_rows(connection, stream, rows)
         if through == version:

@@ -76,7 +76,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         named = {f"{group} --table {benchmark.__name__}": benchmark for group, benchmark in selected}
         results = {name: _run(name, benchmark, setting, options.limit) for name, benchmark in named.items()}
     tables = [table for table in results.values() if table is not None]
-    print(summary(tables))
+    print(summary(tables) if any(table.verdicts for table in tables) else "")
     print(f"{len(tables)} tables in {time.monotonic() - began:.0f} s.{_disturbance()}")
     failed = [name for name, table in results.items() if table is None]
     for name in failed:

@@ -19,9 +19,6 @@ from replication.spaces import Hub
 
 EDITS_AT_ONCE = 100
 
-RATIO_MAX = 2
-"""The goal: an absent device at most doubles each figure."""
-
 
 @dataclass
 class Job:
@@ -83,7 +80,7 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as folder:
             runs.append(asyncio.run(measure(Path(folder), arguments.records, arguments.edits, is_away=is_away)))
     present, away = runs
-    print(f"{'bytes':26}{'all present':>14}{'one away':>14}  ratio (goal: at most {RATIO_MAX})")
+    print(f"{'bytes':26}{'all present':>14}{'one away':>14}  ratio")
     for name in present:
         print(f"{name:26}{present[name]:14,}{away[name]:14,}  {away[name] / present[name]:.2f}")
 

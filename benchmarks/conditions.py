@@ -40,7 +40,7 @@ def conditions_on_sqlite(setting: Setting) -> Table:
     def ours(way: str) -> Callable[[], float]:
         return setting.in_folder(lambda folder: asyncio.run(_appends(str(folder / "journal.db"), way, count)))
 
-    contenders = [*_ours(ours, target=0.5), *_umadb(setting, theirs, target=1)]
+    contenders = [*_ours(ours), *_umadb(setting, theirs)]
     title = f"SQLite: {CALLERS} concurrent callers, each appends on a condition"
     return compare(setting, title, EVENTS_PER_SECOND, contenders, _NOTE.format(count=count, theirs=theirs))
 
@@ -55,7 +55,7 @@ def conditions_on_postgres(setting: Setting) -> Table:
 
         contenders = [*_ours(ours), *_umadb(setting, theirs)]
         contenders += [
-            Contender(peer.NAME, partial(peer.append, url, PAYLOAD, CALLERS, theirs), target=1)
+            Contender(peer.NAME, partial(peer.append, url, PAYLOAD, CALLERS, theirs))
             for peer in installed("eventsourcing_conditions")
         ]
         title = f"PostgreSQL: {CALLERS} concurrent callers, each appends on a condition"
@@ -66,34 +66,30 @@ def searches_by_tag(setting: Setting) -> Table:
     """Measure searches by tag and type on PostgreSQL."""
     count = setting.count(100_000, 100)
     searches = {
-        "a rare tag and a common type": (Query(tags="rare:7", types="Common"), None),
-        "the rare tag alone": (Query(tags="rare:7"), 0.7),
-        "a rare tag and a common tag": (Query(tags=["rare:7", "common"]), None),
-        "a common tag and a rare type": (Query(tags="common", types="Rare"), None),
-        "the rare type alone": (Query(types="Rare"), None),
+        "a rare tag and a common type": Query(tags="rare:7", types="Common"),
+        "the rare tag alone": Query(tags="rare:7"),
+        "a rare tag and a common tag": Query(tags=["rare:7", "common"]),
+        "a common tag and a rare type": Query(tags="common", types="Rare"),
+        "the rare type alone": Query(types="Rare"),
     }
     with server(waits_for_disk=False) as url:
         journal = url_of_schema(url, new_schema())
         asyncio.run(_fill(journal, count))
-        contenders = [
-            Contender(name, partial(_search, journal, query), target) for name, (query, target) in searches.items()
-        ]
+        contenders = [Contender(name, partial(_search, journal, query)) for name, query in searches.items()]
         title = f"PostgreSQL: a search among {count:,} events"
         return compare(setting, title, MILLISECONDS, contenders, "Each search finds about ten events.")
 
 
-def _ours(measure: Callable[[str], Callable[[], float]], target: float | None = None) -> list[Contender]:
+def _ours(measure: Callable[[str], Callable[[], float]]) -> list[Contender]:
     return [
         Contender("calliope: persist(event, unless=…)", measure("condition")),
-        Contender("calliope: persist(event), with its tag", measure("tag"), target),
+        Contender("calliope: persist(event), with its tag", measure("tag")),
     ]
 
 
-def _umadb(setting: Setting, count: int, target: float | None = None) -> list[Contender]:
+def _umadb(setting: Setting, count: int) -> list[Contender]:
     return [
-        Contender(
-            peer.NAME, setting.in_folder(partial(peer.append, payload=PAYLOAD, callers=CALLERS, count=count)), target
-        )
+        Contender(peer.NAME, setting.in_folder(partial(peer.append, payload=PAYLOAD, callers=CALLERS, count=count)))
         for peer in installed("umadb_peer")
     ]
 

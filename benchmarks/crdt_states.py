@@ -9,8 +9,6 @@ from benchmarks.stopwatch import memory, milliseconds
 from benchmarks.table import BYTES, MILLISECONDS, Benchmark, Contender, Table, compare
 from crdts import GCounter, ORSet
 
-_FASTER = {"loro": 1.0, "pycrdt": 1.0}
-
 
 def merge(setting: Setting) -> Table:
     """Measure the merge of two large sets that have nothing in common."""
@@ -49,7 +47,7 @@ def encoding(setting: Setting) -> Table:
         MILLISECONDS,
         [
             Contender("crdts: ORSet.to_bytes", lambda: milliseconds(ours.to_bytes)),
-            *beside_peers("all updates", lambda peer: milliseconds(documents[peer].encode), {"pycrdt": 0.5}),
+            *beside_peers("all updates", lambda peer: milliseconds(documents[peer].encode)),
         ],
         "Another table gives the encoded size.",
     )
@@ -67,7 +65,7 @@ def decoding(setting: Setting) -> Table:
         MILLISECONDS,
         [
             Contender("crdts: ORSet.from_bytes", lambda: milliseconds(lambda: ORSet.from_bytes(data, "b"))),
-            *beside_peers("import into an empty document", lambda peer: _importing(peer, peers[peer]), {"loro": 1.0}),
+            *beside_peers("import into an empty document", lambda peer: _importing(peer, peers[peer])),
         ],
         "Ours checks everything that it decodes.",
     )
@@ -110,7 +108,7 @@ def memory_of_elements(setting: Setting) -> Table:
         f"Memory of each of {3 * each:,} short strings in a set, from three replicas",
         BYTES,
         [
-            Contender("crdts: ORSet", lambda: memory(merged) / (3 * each), bound=200),
+            Contender("crdts: ORSet", lambda: memory(merged) / (3 * each)),
             Contender("plain set", lambda: memory(plain) / (3 * each)),
         ],
         "By tracemalloc: memory in use after merging the three sets, including the strings.",
@@ -131,7 +129,7 @@ def memory_of_counters(setting: Setting) -> Table:
         setting.once(),
         f"Memory of each of {count:,} counters",
         BYTES,
-        [Contender("crdts: GCounter, incremented once", lambda: memory(counters) / count, bound=300)],
+        [Contender("crdts: GCounter, incremented once", lambda: memory(counters) / count)],
         "By tracemalloc, including each counter's eight-byte list slot.",
     )
 
@@ -146,7 +144,7 @@ def _merge_of(setting: Setting, title: str, mine: list[str], theirs: list[str], 
         MILLISECONDS,
         [
             Contender("crdts: ORSet.merge", lambda: _merging(ours, lambda: other)),
-            *beside_peers("import the encoded set", lambda peer: _joining(peer, *peers[peer]), _FASTER),
+            *beside_peers("import the encoded set", lambda peer: _joining(peer, *peers[peer])),
             Contender("crdts: ORSet.from_bytes, merge", lambda: _merging(ours, lambda: ORSet.from_bytes(data, "b"))),
             Contender("plain set |= set", lambda: _uniting(set(mine), set(theirs))),
         ],

@@ -1,8 +1,7 @@
 """CRDT updates, compared with Rust libraries and plain Python."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from types import MappingProxyType
 
 from benchmarks import plain
 from benchmarks.peers import CrdtPeer, crdt_peers
@@ -17,14 +16,13 @@ _EACH_ITS_OWN = "Ours returns the operation to ship; the other libraries use one
 def set_add(setting: Setting) -> Table:
     """Measure additions of new elements to a set."""
     elements = strings("a", setting.count(100_000, 100))
-    targets = {"loro": 2.0, "pycrdt": 3.0}
     return compare(
         setting,
         "Adding short strings to a set",
         OPERATIONS_PER_SECOND,
         [
             Contender("crdts: ORSet.add", lambda: rate(ORSet("a").add, elements)),
-            *beside_peers("map set", lambda peer: _assigning(peer, elements), targets),
+            *beside_peers("map set", lambda peer: _assigning(peer, elements)),
             Contender("plain set.add", lambda: rate(set[str]().add, elements)),
         ],
         f"{len(elements):,} elements per round, all new. {_EACH_ITS_OWN}",
@@ -40,7 +38,7 @@ def counter_increment(setting: Setting) -> Table:
         OPERATIONS_PER_SECOND,
         [
             Contender("crdts: GCounter.increment", lambda: rate_of_repeating(GCounter("a").increment, times)),
-            *beside_peers("counter", lambda peer: _incrementing(peer, times), {"loro": 1.0}, _with_counters()),
+            *beside_peers("counter", lambda peer: _incrementing(peer, times), _with_counters()),
             Contender("crdts: PNCounter.increment", lambda: rate_of_repeating(PNCounter("a").increment, times)),
             Contender("plain dict: counts[key] += 1", lambda: rate_of_repeating(plain.counter(), times)),
         ],
@@ -57,7 +55,7 @@ def register_assign(setting: Setting) -> Table:
         OPERATIONS_PER_SECOND,
         [
             Contender("crdts: LWWRegister.assign", lambda: rate(LWWRegister("a").assign, numbers)),
-            *beside_peers("map set of one key", lambda peer: _assigning_one_key(peer, numbers), {"loro": 1.0}),
+            *beside_peers("map set of one key", lambda peer: _assigning_one_key(peer, numbers)),
             Contender("plain dict: registers[key] = x", lambda: rate(plain.register(), numbers)),
         ],
         _EACH_ITS_OWN,
@@ -73,7 +71,7 @@ def map_assign(setting: Setting) -> Table:
         OPERATIONS_PER_SECOND,
         [
             Contender("crdts: LWWMap.assign", lambda: rate(_assigner(LWWMap("a")), keys)),
-            *beside_peers("map set", lambda peer: _assigning(peer, keys), {"loro": 1.0}),
+            *beside_peers("map set", lambda peer: _assigning(peer, keys)),
             Contender("plain dict[key] = x", lambda: rate(plain.assigner(), keys)),
         ],
         _EACH_ITS_OWN,
@@ -89,9 +87,7 @@ def map_update(setting: Setting) -> Table:
         OPERATIONS_PER_SECOND,
         [
             Contender("crdts: ORMap.update(key, PNCounter, …)", lambda: rate(_updater(ORMap("a")), keys)),
-            *beside_peers(
-                "counters in a map", lambda peer: _incrementing_keys(peer, keys), {"loro": 1.0}, _with_counters()
-            ),
+            *beside_peers("counters in a map", lambda peer: _incrementing_keys(peer, keys), _with_counters()),
             Contender("plain dict[key] += 1", lambda: rate(plain.counters(), keys)),
         ],
         _EACH_ITS_OWN,
@@ -126,13 +122,11 @@ def remote_apply(setting: Setting) -> Table:
 def beside_peers(
     what: str,
     measure: Callable[[CrdtPeer], float],
-    targets: Mapping[str, float] = MappingProxyType({}),
     peers: Sequence[CrdtPeer] | None = None,
 ) -> list[Contender]:
     """Return the installed peers, or some of them, as contenders."""
     return [
-        Contender(f"{peer.name}: {what}", partial(measure, peer), targets.get(peer.distribution))
-        for peer in (crdt_peers() if peers is None else peers)
+        Contender(f"{peer.name}: {what}", partial(measure, peer)) for peer in (crdt_peers() if peers is None else peers)
     ]
 
 

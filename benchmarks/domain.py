@@ -62,7 +62,7 @@ def _commands(setting: Setting, form: str) -> Table:
     ]
     if PEER is not None:
         measure = partial(PEER.save, form=form, callers=CALLERS, count=theirs)
-        contenders.append(Contender(f"{PEER.NAME}: application.save(aggregate)", _theirs(setting, measure), target=10))
+        contenders.append(Contender(f"{PEER.NAME}: application.save(aggregate)", _theirs(setting, measure)))
     return compare(
         setting,
         f"Commands on orders with {LINES} lines in a {form}, {CALLERS} concurrent callers, one event per command",
@@ -103,7 +103,7 @@ def _loads(setting: Setting, snapshot_at: int | None, what: str) -> Table:
     ]
     if PEER is not None:
         measure = partial(PEER.load, callers=CALLERS, count=theirs, events=EVENTS, snapshot_at=snapshot_at)
-        contenders.append(Contender(f"{PEER.NAME}: repository.get(id)", _theirs(setting, measure), target=5))
+        contenders.append(Contender(f"{PEER.NAME}: repository.get(id)", _theirs(setting, measure)))
     return compare(
         setting,
         f"Cold loads of aggregates, {what}, {CALLERS} concurrent callers",

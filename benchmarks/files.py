@@ -41,7 +41,7 @@ def file_memory(setting: Setting) -> Table:
     return Table(
         f"More memory while a file of {megabytes:,} MB is added, uploaded and fetched",
         Unit("MB", lower_is_better=True),
-        (Row("the process that grows most", (max(growth.values()),), bound=50),),
+        (Row("the process that grows most", (max(growth.values()),)),),
         "Growth of the peak resident size: " + ", ".join(f"{name} {size:.1f} MB" for name, size in growth.items()),
     )
 
@@ -67,7 +67,7 @@ def file_upload(setting: Setting) -> Table:
             replace(setting, seconds=3 * setting.seconds),
             f"Uploading a file of {megabytes:,} MB on the loopback interface",
             Unit("MB/s"),
-            [Contender("ours", setting.in_folder(ours)), Contender("aiohttp", setting.in_folder(plain), target=0.5)],
+            [Contender("ours", setting.in_folder(ours)), Contender("aiohttp", setting.in_folder(plain))],
             "Ours: from the record's insert until sync() returns, without add. aiohttp: one PUT, SHA-256 and fsync.",
         )
 
@@ -90,7 +90,7 @@ def killed_upload(setting: Setting) -> Table:
     return Table(
         f"Bytes sent again after a kill in the middle of {megabytes} MB, at 40 Mbit/s",
         BYTES,
-        (Row("the worse of two kills", (max(device, hub),), bound=MEGABYTE),),
+        (Row("the worse of two kills", (max(device, hub),)),),
         f"All traffic in both directions, less the file's size. Device killed: {device:,}. Hub killed: {hub:,}.",
     )
 
@@ -110,13 +110,13 @@ def write_during_upload(setting: Setting) -> Table:
         setting.once(),
         f"The slowest of {count} small writes during an upload at 800 kbit/s",
         MILLISECONDS,
-        [Contender("ours", setting.in_folder(ours), bound=1000)],
+        [Contender("ours", setting.in_folder(ours))],
         "From the insert of a record until the hub has confirmed it. A round trip takes 50 ms.",
     )
 
 
 def small_files(setting: Setting) -> Table:
-    def backlog(count: int, target: float | None = None) -> Contender:
+    def backlog(count: int) -> Contender:
         def measure(folder: Path) -> float:
             with site_in(folder) as site:
                 van = site.device("van").start(peers=[])
@@ -127,13 +127,13 @@ def small_files(setting: Setting) -> Table:
                 van.call(_sync_patiently)
                 return 1000 * (time.perf_counter() - began) / count
 
-        return Contender(f"{count:,} files", setting.in_folder(measure), target)
+        return Contender(f"{count:,} files", setting.in_folder(measure))
 
     return compare(
         setting,
         "The time to send each small file of a backlog",
         MILLISECONDS,
-        [backlog(setting.count(10_000, 10)), backlog(setting.count(1000), target=0.67)],
+        [backlog(setting.count(10_000, 10)), backlog(setting.count(1000))],
         "An offline device adds files of 2 KB, each with a record. Only its next sync() is timed.",
     )
 

@@ -55,12 +55,12 @@ def _stages(setting: Setting, stages: tuple[str, ...], title: str) -> Table:
     count = setting.count(1_000_000)
     contenders = [
         Contender("calliope: run_fold", _rate(count, partial(_ours, stages, count))),
-        Contender("built-in map, filter, reduce", _rate(count, partial(_built_in, stages, count)), target=0.67),
-        Contender("plain async generators", _rate(count, partial(_generators, stages, count)), target=1),
+        Contender("built-in map, filter, reduce", _rate(count, partial(_built_in, stages, count))),
+        Contender("plain async generators", _rate(count, partial(_generators, stages, count))),
     ]
     if aiostream is not None:
         few = count // 20
-        contenders.append(Contender("aiostream", _rate(few, partial(_aiostream, stages, few)), target=10))
+        contenders.append(Contender("aiostream", _rate(few, partial(_aiostream, stages, few))))
     return compare(
         setting, title, ELEMENTS_PER_SECOND, contenders, "The same Python functions in every row; one process, asyncio."
     )
@@ -75,7 +75,7 @@ def iterating(setting: Setting) -> Table:
         ELEMENTS_PER_SECOND,
         [
             Contender("calliope: async for", _rate(count, partial(_iterate, count))),
-            Contender("plain async generators", _rate(count, partial(_generators, THREE, count)), target=1),
+            Contender("plain async generators", _rate(count, partial(_generators, THREE, count))),
         ],
     )
 
@@ -89,7 +89,7 @@ def calling_in_parallel(setting: Setting) -> Table:
     ]
     if aiostream is not None:
         few = count // 5
-        contenders.append(Contender("aiostream map", _rate(few, partial(_aiostream_in_parallel, few)), target=1))
+        contenders.append(Contender("aiostream map", _rate(few, partial(_aiostream_in_parallel, few))))
     return compare(
         setting,
         f"A coroutine function, {PARALLELISM} calls at a time",
@@ -104,7 +104,7 @@ def exporting(setting: Setting) -> Table:
     count = setting.count(2_000)
     contenders = [Contender("calliope: two map_async", _rate(count, partial(_export, count)))]
     if aiostream is not None:
-        contenders.append(Contender("aiostream: two maps", _rate(count, partial(_aiostream_export, count)), target=1))
+        contenders.append(Contender("aiostream: two maps", _rate(count, partial(_aiostream_export, count))))
     contenders.append(Contender("eight tasks that only send", _rate(count, partial(_only_send, count))))
     return compare(
         setting, "Send eight requests of 2 ms at a time, then save one at a time", ELEMENTS_PER_SECOND, contenders

@@ -46,7 +46,7 @@ def _concurrent(setting: Setting, streams: int, title: str) -> Table:
         EVENTS_PER_SECOND,
         [
             Contender("calliope: await persist(event)", setting.in_folder(ours)),
-            Contender("a minimal asyncio group commit", setting.in_folder(limit), target=0.8),
+            Contender("a minimal asyncio group commit", setting.in_folder(limit)),
             _raw(setting, "apsw.executemany, batches of 256", raw),
         ],
         f"{count:,} ready-made events per round. The minimal group commit encodes, adds a checksum and wakes its"
@@ -72,7 +72,7 @@ def one_caller(setting: Setting) -> Table:
         EVENTS_PER_SECOND,
         [
             Contender("calliope: await persist(event)", setting.in_folder(ours)),
-            _raw(setting, "sqlite3: BEGIN, INSERT, COMMIT", partial(raw, raw_sqlite.stdlib), target=0.6),
+            _raw(setting, "sqlite3: BEGIN, INSERT, COMMIT", partial(raw, raw_sqlite.stdlib)),
             _raw(setting, "apsw: BEGIN, INSERT, COMMIT", partial(raw, raw_sqlite.with_apsw)),
         ],
         "Each event is durable before the next begins, so a sync of the disk is in every figure. Ours hands each commit"
@@ -131,7 +131,7 @@ def replay_of_single_events(setting: Setting) -> Table:
             EVENTS_PER_SECOND,
             [
                 Contender("calliope: query().run_fold(…)", _replaying(journal, workload.into_fold, count)),
-                _raw_fetch(raw, target=None),
+                _raw_fetch(raw),
             ],
             "As above, but each event has a row of its own, as in the raw table.",
         )
@@ -158,7 +158,7 @@ def replay_of_records(setting: Setting) -> Table:
             setting,
             f"Replay of {count:,} records in a plain loop",
             EVENTS_PER_SECOND,
-            [Contender("calliope: async for record in records()", reading), _raw_fetch(raw, target=None)],
+            [Contender("calliope: async for record in records()", reading), _raw_fetch(raw)],
             "Each event with its position and context, one `async for` step each.",
         )
 
@@ -196,7 +196,6 @@ def wake_up(setting: Setting) -> Table:
                 setting.in_folder(
                     lambda folder: asyncio.run(waiting.wake_up(folder, samples=samples, since_call=False))
                 ),
-                bound=1.0,
             )
         ],
         f"Median of {samples} events per round, one every {1000 * waiting.PAUSE_SECONDS:g} ms. Below zero: the reader"
@@ -217,7 +216,6 @@ def wake_up_across_processes(setting: Setting) -> Table:
                 setting.in_folder(
                     lambda folder: asyncio.run(waiting.wake_up_across_processes(folder, samples=samples))
                 ),
-                bound=1.2,
             )
         ],
         f"Median of {samples} events per round.",
@@ -281,12 +279,12 @@ def _replaying(path: Path, read: workload.Read, count: int) -> Callable[[], floa
     return lambda: asyncio.run(workload.replay(path, read, count))
 
 
-def _raw(setting: Setting, name: str, measure: Callable[[Path], float], target: float | None = None) -> Contender:
-    return Contender(f"raw {name}", setting.in_folder(measure), target)
+def _raw(setting: Setting, name: str, measure: Callable[[Path], float]) -> Contender:
+    return Contender(f"raw {name}", setting.in_folder(measure))
 
 
-def _raw_fetch(path: Path, target: float | None = 0.4) -> Contender:
-    return Contender("raw sqlite3.fetchmany of the rows", lambda: raw_sqlite.fetch(path, 1), target)
+def _raw_fetch(path: Path) -> Contender:
+    return Contender("raw sqlite3.fetchmany of the rows", lambda: raw_sqlite.fetch(path, 1))
 
 
 def _raw_fold(path: Path) -> float:

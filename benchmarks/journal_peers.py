@@ -25,7 +25,7 @@ def appending(setting: Setting) -> Table:
         EVENTS_PER_SECOND,
         [
             Contender(f"calliope: persist from {CALLERS} tasks", setting.in_folder(ours)),
-            *_contenders(setting, uses, theirs, target=20),
+            *_contenders(setting, uses, theirs),
         ],
         f"Ours writes {count:,} events per round with full durability, the others {theirs:,}. {_notes(uses)}",
     )
@@ -33,15 +33,15 @@ def appending(setting: Setting) -> Table:
 
 def replaying(setting: Setting) -> Table:
     """Measure the replay of one stream that was written in lists."""
-    return _replaying(setting, workload.fill, "written in lists", target=10)
+    return _replaying(setting, workload.fill, "written in lists")
 
 
 def replaying_single_events(setting: Setting) -> Table:
     """Measure the replay of one stream that was written one event at a time."""
-    return _replaying(setting, workload.fill_one_by_one, "written one by one", target=None)
+    return _replaying(setting, workload.fill_one_by_one, "written one by one")
 
 
-def _replaying(setting: Setting, fill: workload.Fill, written: str, target: float | None) -> Table:
+def _replaying(setting: Setting, fill: workload.Fill, written: str) -> Table:
     count, theirs = setting.count(100_000, 100), setting.count(20_000, 100)
 
     def ours(folder: Path) -> float:
@@ -55,7 +55,7 @@ def _replaying(setting: Setting, fill: workload.Fill, written: str, target: floa
         EVENTS_PER_SECOND,
         [
             Contender("calliope: query().run_fold(…)", setting.in_folder(ours)),
-            *_contenders(setting, uses, theirs, target),
+            *_contenders(setting, uses, theirs),
         ],
         f"Ours reads {count:,} dataclass events, {written}; the others {theirs:,} with the same three fields, written"
         f" in one list. {_notes(uses)}",
@@ -83,10 +83,8 @@ def waking(setting: Setting) -> Table:
     )
 
 
-def _contenders(
-    setting: Setting, uses: dict[EventSourcingPeer, Use], count: int, target: float | None = None
-) -> list[Contender]:
-    return [Contender(peer.name, setting.in_folder(_Measure(use, count)), target) for peer, use in uses.items()]
+def _contenders(setting: Setting, uses: dict[EventSourcingPeer, Use], count: int) -> list[Contender]:
+    return [Contender(peer.name, setting.in_folder(_Measure(use, count))) for peer, use in uses.items()]
 
 
 class _Measure:

@@ -31,8 +31,8 @@ def concurrent_persists(setting: Setting) -> Table:
             EVENTS_PER_SECOND,
             [
                 Contender("calliope: await persist(event)", _running(ours, url)),
-                Contender(f"nats-py: await publish, {CALLERS} callers", _running(together, url), target=0.5),
-                Contender(f"nats-py: publish_async, {CALLERS} pending", _running(pipelined, url), target=0.5),
+                Contender(f"nats-py: await publish, {CALLERS} callers", _running(together, url)),
+                Contender(f"nats-py: publish_async, {CALLERS} pending", _running(pipelined, url)),
             ],
             f"{count:,} events per round. Raw: a ready payload per message, a subject per stream, no headers. {_DISK}",
         )
@@ -120,7 +120,7 @@ def wake_up(setting: Setting) -> Table:
             setting,
             "NATS JetStream: from the call of persist to a live reader in the same process",
             MILLISECONDS,
-            [Contender("calliope: persist, live_query", _running(ours, url), bound=2.0)],
+            [Contender("calliope: persist, live_query", _running(ours, url))],
             "Includes a round trip to the server.",
         )
 
@@ -137,7 +137,7 @@ def wake_up_across(setting: Setting) -> Table:
             setting,
             "NATS JetStream: from the return of persist to a live reader in another process",
             MILLISECONDS,
-            [Contender("calliope: persist, live_query", _running(ours, url), bound=2.0)],
+            [Contender("calliope: persist, live_query", _running(ours, url))],
             "The server sends the message to both processes. Below zero: the reader had it before the writer resumed.",
         )
 

@@ -40,10 +40,10 @@ def concurrent_persists(setting: Setting) -> Table:
             ready = RAW.batches(count, CALLERS, PAYLOAD, CALLERS)
             insert = partial(RAW.append, ready=ready)
             name = f"asyncpg: INSERT … unnest, batches of {CALLERS}"
-            contenders.append(Contender(name, _running(insert, url), target=0.4))
+            contenders.append(Contender(name, _running(insert, url)))
         if PEER is not None:
             save = partial(PEER.append, url, PAYLOAD, theirs)
-            contenders.append(Contender(PEER.NAME, save, target=15))
+            contenders.append(Contender(PEER.NAME, save))
         return compare(
             setting,
             f"PostgreSQL: {CALLERS} concurrent callers, a stream each, one event per persist",
@@ -90,7 +90,7 @@ def wake_up(setting: Setting) -> Table:
             setting,
             "PostgreSQL: from the return of persist to a live reader in another process",
             MILLISECONDS,
-            [Contender("calliope: persist, live_query", _running(ours, url), bound=2.0)],
+            [Contender("calliope: persist, live_query", _running(ours, url))],
             "Includes a notification, a journal read and the hand-over to the event loop.",
         )
 

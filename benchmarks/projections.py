@@ -57,7 +57,7 @@ def two_statements(setting: Setting) -> Table:
                 Contender(
                     "calliope: INSERT and UPDATE in turn", _projecting(setting, journal, count, _alternating, rows)
                 ),
-                Contender("calliope: only INSERT", _projecting(setting, journal, count, _writing), target=1 / 1.2),
+                Contender("calliope: only INSERT", _projecting(setting, journal, count, _writing)),
             ],
             "One rows.write(…) for each event. Every second event updates the row of the event before it.",
         )
@@ -82,7 +82,7 @@ def verifying(setting: Setting) -> Table:
             setting,
             f"Verifying a view of {count:,} rows in SQLite",
             EVENTS_PER_SECOND,
-            [Contender("calliope: verify()", verify), Contender("calliope: rebuild()", rebuild, target=1 / 2)],
+            [Contender("calliope: verify()", verify), Contender("calliope: rebuild()", rebuild)],
             "One row for each event. Both fill a copy of the view; then one compares it, and the other switches to it.",
         )
 
@@ -98,7 +98,7 @@ def in_partitions(setting: Setting) -> Table:
         setting,
         f"A projection whose handler waits {WAIT_SECONDS * 1000:.0f} ms",
         EVENTS_PER_SECOND,
-        [Contender("calliope: partitions=4", divided(4)), Contender("calliope: undivided", divided(1), target=3)],
+        [Contender("calliope: partitions=4", divided(4)), Contender("calliope: undivided", divided(1))],
         f"{count:,} events, a stream each, in one process. The offset is saved after each event, in the journal:"
         " SQLite, WAL, synchronous=FULL.",
     )

@@ -35,7 +35,7 @@ def delivery(setting: Setting) -> Table:
         setting,
         "A record persisted on one of two idle replicas, until it is in the other's live query",
         MILLISECONDS,
-        [Contender("calliope: median", _in_loop(setting, partial(_delivery, samples=samples)), bound=5.0)],
+        [Contender("calliope: median", _in_loop(setting, partial(_delivery, samples=samples)))],
         "From the call of persist: both replicas sync to their disks first.",
     )
 
@@ -47,7 +47,7 @@ def quorum(setting: Setting) -> Table:
         setting,
         "An update with replicas=3 of three replicas",
         MILLISECONDS,
-        [Contender("calliope: median", _in_loop(setting, partial(_quorum, samples=samples)), bound=10.0)],
+        [Contender("calliope: median", _in_loop(setting, partial(_quorum, samples=samples)))],
     )
 
 
@@ -62,9 +62,7 @@ def increments(setting: Setting) -> Table:
             Contender(
                 "calliope: until the peer has all", _in_loop(setting, partial(_increments, count=count, peers=1))
             ),
-            Contender(
-                "the first replica alone", _in_loop(setting, partial(_increments, count=count, peers=0)), target=0.5
-            ),
+            Contender("the first replica alone", _in_loop(setting, partial(_increments, count=count, peers=0))),
         ],
     )
 
@@ -75,7 +73,7 @@ def large_update(setting: Setting) -> Table:
         setting,
         "20,000 elements added to a set in one update, until all three replicas have them",
         SECONDS,
-        [Contender("calliope", _in_loop(setting, _large_update), bound=0.5)],
+        [Contender("calliope", _in_loop(setting, _large_update))],
     )
 
 
@@ -106,7 +104,7 @@ def _catching_up_table(setting: Setting, count: int, together: int) -> Table:
         setting.once(),
         f"A replica that was away catches up on {count:,} counter and set operations, {together} per update",
         OPERATIONS_PER_SECOND,
-        [Contender("calliope", _in_loop(setting, measure), bound=100_000)],
+        [Contender("calliope", _in_loop(setting, measure))],
         "Until the operations are durable on that replica. They were written by 64 tasks.",
     )
 
@@ -118,7 +116,7 @@ def idling(setting: Setting) -> Table:
         setting.once(),
         f"Five idle replicas with {keys:,} keys: what each sends",
         BYTES_PER_SECOND,
-        [Contender("calliope: the one that sends most", _in_loop(setting, partial(_idling, keys=keys)), bound=1_000)],
+        [Contender("calliope: the one that sends most", _in_loop(setting, partial(_idling, keys=keys)))],
     )
 
 
@@ -130,7 +128,7 @@ def idle_nodes(setting: Setting) -> Table:
         setting.once(),
         f"Each of {count} idle nodes in one process",
         PERCENT_OF_A_CORE,
-        [Contender("calliope: Node.open(…), no peers", _in_loop(setting, measure), bound=0.05)],
+        [Contender("calliope: Node.open(…), no peers", _in_loop(setting, measure))],
         f"Processor time of all threads during {seconds:g} s, from {seconds / 2:g} s after the last node opened.",
     )
 

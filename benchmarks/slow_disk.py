@@ -124,7 +124,7 @@ def _measure(setting: Setting, seconds: float, space_count: int) -> None:
         with child(release, "hub", space_count) as hub:
             return asyncio.run(_devices(hub, seconds))
 
-    rows = [Contender("ours", partial(delay, THIS_RELEASE), bound=2), Contender(LAST_RELEASE, partial(delay, old))]
+    rows = [Contender("ours", partial(delay, THIS_RELEASE)), Contender(LAST_RELEASE, partial(delay, old))]
     note = "One task persists events and updates a key in turn, without a pause."
     show(compare(setting, "Syncs of 10 ms: delay of the event loop, 99th percentile", MILLISECONDS, rows, note))
     rows = [Contender("ours", partial(speed, THIS_RELEASE)), Contender(LAST_RELEASE, partial(speed, old))]

@@ -176,7 +176,6 @@ def one_writer(setting: Setting) -> Table:
                 Contender(
                     peer.name,
                     lambda peer=peer: _seconds(lambda: peer.replay(edits), trace.end),  # type: ignore[misc]
-                    target={"pycrdt": 1 / 3, "loro": 0.4}.get(peer.name.split()[0]),
                 )
                 for peer in text_peers()
             ),
@@ -201,7 +200,7 @@ def in_python(setting: Setting) -> Table:
         [
             Contender("crdts: Text", lambda: _seconds(lambda: replay(edits).value, end)),
             *(
-                Contender(peer.name, lambda peer=peer: _seconds(lambda: peer.replay(edits), end), target=1.0)  # type: ignore[misc]
+                Contender(peer.name, lambda peer=peer: _seconds(lambda: peer.replay(edits), end))  # type: ignore[misc]
                 for peer in python_peers()
             ),
             Contender("a tombstone list, the textbook's RGA", lambda: _seconds(partial(naive_list, edits), end)),

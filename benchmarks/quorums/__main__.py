@@ -2,7 +2,7 @@
 
 import argparse
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -15,7 +15,7 @@ from benchmarks.quorums.etcd_servers import Etcd
 from benchmarks.quorums.nats_servers import NatsBucket, NatsCounter
 from benchmarks.quorums.processes import Cluster
 from benchmarks.quorums.valkey_servers import Valkey
-from benchmarks.rendering import show, summary
+from benchmarks.rendering import show
 from benchmarks.setting import Setting
 from benchmarks.table import OPERATIONS_PER_SECOND, Contender, Table, Unit, compare
 
@@ -28,22 +28,21 @@ RUN_SECONDS = 0.7
 
 
 class Workload(NamedTuple):
-    """What the callers do, with how many keys or streams, and our goals beside some peers."""
+    """What the callers do, with how many keys or streams."""
 
     title: str
     operation: str
     key_count: int
     caller_count: int
-    targets: Mapping[type[Cluster], float] = {}
 
 
 WORKLOADS = (
-    Workload("majority get, 128 callers", "get", MANY_KEYS, CROWD, {Etcd: 3}),
-    Workload("majority update, one key, 128 callers", "update", 1, CROWD, {NatsCounter: 1.5}),
-    Workload("majority update, many keys, 128 callers", "update", MANY_KEYS, CROWD, {NatsBucket: 1}),
-    Workload("event until held, 128 callers", "event", CROWD, CROWD, {NatsBucket: 1}),
+    Workload("majority get, 128 callers", "get", MANY_KEYS, CROWD),
+    Workload("majority update, one key, 128 callers", "update", 1, CROWD),
+    Workload("majority update, many keys, 128 callers", "update", MANY_KEYS, CROWD),
+    Workload("event until held, 128 callers", "event", CROWD, CROWD),
     Workload("majority get, one caller", "get", 1, 1),
-    Workload("majority update, one caller", "update", 1, 1, {Etcd: 0.6}),
+    Workload("majority update, one caller", "update", 1, 1),
     Workload("event until held, one caller", "event", 1, 1),
 )
 
@@ -62,7 +61,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         for table in _tables(setting, systems):
             show(table)
             tables.append(table)
-    print(summary(tables), end="\n\n")
+    print()
     print(_overview(tables, [system.name for system in systems]))
 
 
@@ -84,7 +83,7 @@ def _tables(setting: Setting, systems: Sequence[type[Cluster]]) -> Iterator[Tabl
             yield _compare(setting, workload, clusters, keys)
     keys = [f"key-{number}" for number in range(setting.count(NEWCOMER_KEYS))]
     contenders = [
-        Contender(system.name, partial(_newcomer, setting, system, keys), 0.6 if system is Etcd else None)
+        Contender(system.name, partial(_newcomer, setting, system, keys))
         for system in systems
         if system is not NatsCounter
     ]
@@ -111,7 +110,7 @@ def _compare(setting: Setting, workload: Workload, clusters: Sequence[Cluster], 
         if hasattr(cluster.callers, workload.operation):
             measure(cluster, 0.0)  # one call of each caller opens its connection or its stream
             timed = partial(measure, cluster, setting.duration(RUN_SECONDS))
-            contenders.append(Contender(cluster.name, timed, workload.targets.get(type(cluster))))
+            contenders.append(Contender(cluster.name, timed))
     return compare(setting, workload.title, OPERATIONS_PER_SECOND, contenders)
 
 

@@ -119,7 +119,7 @@ def refuse_class_by_position(*arguments: object) -> None:
     for argument in arguments:
         if isinstance(found := get_origin(argument) or argument, type) and issubclass(found, Crdt):
             raise TypeError(
-                f"wait_until takes a key, a predicate and a timeout; pass the class as crdt_type={found.__name__}"
+                f"wait_until takes no class by position; pass it as crdt_type={found.__name__}"
             )
 
 

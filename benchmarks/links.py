@@ -49,8 +49,8 @@ def slow(setting: Setting) -> None:
     with ThreadPoolExecutor(len(FORMS) + 1) as threads:
         writes = threads.submit(_catching_up, setting, size, "entries", is_writing=True)
         for form, [seconds] in zip(FORMS, threads.map(partial(_catching_up, setting, size), FORMS), strict=True):
-            _show(f"as {form}: {seconds:.0f} s", seconds / needed, 1.3, "x", digits=2)
-        _show("the device's slowest write at two replicas meanwhile", max(writes.result()), 5, "s", digits=1)
+            _show(f"as {form}: {seconds:.0f} s", seconds / needed, "x", digits=2)
+        _show("the device's slowest write at two replicas meanwhile", max(writes.result()), "s", digits=1)
 
 
 def _catching_up(setting: Setting, size: int, form: str, *, is_writing: bool = False) -> list[float]:
@@ -73,15 +73,15 @@ def _catching_up(setting: Setting, size: int, form: str, *, is_writing: bool = F
 def metered(setting: Setting) -> None:
     characters, nodes = setting.count(10_000, 10), setting.count(100, 3)
     print("\nMessages as they travel, without what the transport adds.")
-    _show(f"catching up on {characters:,} typed characters", asyncio.run(_typed_bytes(characters)) / 1000, 230, "KB")
-    _show(f"one write a second among {nodes} nodes, for each replica", asyncio.run(_write_bytes(nodes)), 400, "bytes")
+    _show(f"catching up on {characters:,} typed characters", asyncio.run(_typed_bytes(characters)) / 1000, "KB")
+    _show(f"one write a second among {nodes} nodes, for each replica", asyncio.run(_write_bytes(nodes)), "bytes")
     packets: list[int] = []
     _idle_hour(packets)
     print(
         f"\nMeasured on an idle quiet connection in one virtual hour: {len(packets)} packets, {sum(packets):,} bytes."
     )
     print(f"Computed: {PACKET_BYTES} bytes more for each packet (TLS, TCP, IPv4, its acknowledgement), and 720 hours.")
-    _show("a month", (sum(packets) + PACKET_BYTES * len(packets)) * 720 / 1e6, 10, "MB", digits=1)
+    _show("a month", (sum(packets) + PACKET_BYTES * len(packets)) * 720 / 1e6, "MB", digits=1)
 
 
 async def _opened(stack: AsyncExitStack, network: MemoryNetwork, name: str) -> Node:
@@ -126,9 +126,8 @@ async def _idle_hour(packets: list[int]) -> None:
         packets += await nodes.chunks("till", 3600)
 
 
-def _show(what: str, figure: float, goal: float, unit: str, *, digits: int = 0) -> None:
-    verdict = "met" if figure <= goal else "NOT MET"
-    print(f"  {what:<56}{figure:>8,.{digits}f} {unit:<6} goal ≤ {goal} {unit}: {verdict}", flush=True)
+def _show(what: str, figure: float, unit: str, *, digits: int = 0) -> None:
+    print(f"  {what:<56}{figure:>8,.{digits}f} {unit}", flush=True)
 
 
 PARTS = {"slow": slow, "metered": metered, "fast": fast_links.compare}
@@ -137,7 +136,7 @@ PARTS = {"slow": slow, "metered": metered, "fast": fast_links.compare}
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", choices=[[], *PARTS], metavar="PART")
-    parser.add_argument("--share", type=float, default=1.0, help="the fraction of each workload; goals are for 1")
+    parser.add_argument("--share", type=float, default=1.0, help="the fraction of each workload")
     parser.add_argument("--rounds", type=int, default=5, help="for the part `fast`")
     parser.add_argument("--directory", type=Path, help="directory for temporary files")
     options = parser.parse_args()

@@ -118,9 +118,7 @@ def refuse_class_by_position(*arguments: object) -> None:
     """Explain that `wait_until`, unlike `get`, takes the CRDT's class only as a keyword."""
     for argument in arguments:
         if isinstance(found := get_origin(argument) or argument, type) and issubclass(found, Crdt):
-            raise TypeError(
-                f"wait_until takes no class by position; pass it as crdt_type={found.__name__}"
-            )
+            raise TypeError(f"wait_until takes no class by position; pass it as crdt_type={found.__name__}")
 
 
 def checked_predicate(predicate: object) -> Callable[[Any], object]:

@@ -1,6 +1,7 @@
 """The benchmark of links, at a tiny size."""
 
 import os
+import re
 import subprocess
 import sys
 
@@ -30,8 +31,8 @@ def printed(folder, *parts: str, **environment: str) -> str:
 
 
 @pytest.mark.release_check
-def test_it_reports_each_goal_and_skips_the_comparison_without_the_git_history(tmp_path):
+def test_it_reports_each_figure_and_skips_the_comparison_without_the_git_history(tmp_path):
     text = printed(tmp_path, GIT_DIR=str(tmp_path / "none"))
-    assert text.count("goal ≤") == 7
+    assert re.findall(r"^  .{56,}\d (x|s|KB|bytes|MB)$", text, re.MULTILINE) == [*"xxxs", "KB", "bytes", "MB"]
     assert text.count(" ms") == 8
     assert "comparison with the last release is skipped" in text

@@ -91,8 +91,14 @@ async def test_discovery_begins_again_after_its_sockets_could_not_be_opened(
         raise error
 
     heard, others = Heard(), Heard()
+    reports = []
     here = Discovery(
-        free_cluster, "berlin", "127.0.0.1:7401", heard.add, heard.remove, on_change=lambda: heard.changed.set()
+        free_cluster,
+        "berlin",
+        "127.0.0.1:7401",
+        heard.add,
+        heard.remove,
+        on_change=lambda: reports.append(here.search_report),
     )
     monkeypatch.setattr(discovery, "LOOK_SECONDS", 0.01)
     async with anyio.create_task_group() as group:
@@ -101,7 +107,7 @@ async def test_discovery_begins_again_after_its_sockets_could_not_be_opened(
             broken.setattr(Zeroconf, method, refuse)
             replaced = ifaddr.Adapter("lo", "lo", [ifaddr.IP("127.0.0.1", 8, "lo")], index=99)
             broken.setattr(ifaddr, "get_adapters", lambda: [replaced])
-            await until(lambda: words in here.search_report)
+            await until(lambda: any(words in report for report in reports))
         await group.start(Discovery(free_cluster, "paris", "127.0.0.1:7402", others.add, others.remove).run)
         await until(lambda: heard.found)
         group.cancel_scope.cancel()

@@ -50,6 +50,11 @@ def test_a_pause_of_several_timers_has_its_full_length():
     assert time.current_time() == 60 * 86_400
 
 
+def files_at(path):
+    """Return what PyInstaller copies for an entry of `datas`, which is a file or a folder."""
+    return list(path.iterdir()) if path.is_dir() else [path]
+
+
 @pytest.mark.slow
 def test_the_hook_for_pyinstaller_names_each_module_and_each_file():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -57,8 +62,9 @@ def test_the_hook_for_pyinstaller_names_each_module_and_each_file():
     hook = runpy.run_path(f"{folder}/hook-crdts.py")
     assert {name for name in MODULES if ".testing" not in name and ".bundling" not in name} <= {*hook["hiddenimports"]}
     files = [file for name in ("calliope", "crdts", "replication") for file in (ROOT / name).rglob("*.*")]
-    folders = {file.parent for file in files if ".py" not in file.name and file.name != "py.typed"}
-    assert {(Path(source), ROOT / target) for source, target in hook["datas"]} == {(each, each) for each in folders}
+    needed = {(file, file.parent) for file in files if ".py" not in file.name and file.name != "py.typed"}
+    bundled = {(file, ROOT / target) for source, target in hook["datas"] for file in files_at(Path(source))}
+    assert bundled == needed
 
 
 @pytest.mark.parametrize("name", ["stdout", "stderr"])

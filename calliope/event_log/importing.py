@@ -85,7 +85,7 @@ async def import_rows(
         not_restored: has no effect.
 
     Raises:
-        EventLogError: a row cannot be imported, or names a reserved stream outside a restore (see `reserved.py`); all
+        EventLogError: a row cannot be imported, or names one of Calliope's own streams outside a restore; all
             rows before it are stored.
         ExpectedVersionError: another writer uses a stream of the log; import again to continue.
         CalliopeError: the store failed; import again to continue.

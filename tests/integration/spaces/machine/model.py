@@ -73,7 +73,7 @@ class Device:
             self.folder.mkdir(exist_ok=True)
             self._stopping = asyncio.Event()
             self._task = asyncio.create_task(self._run(secret or self.secret))
-            await until(lambda: self.node or (self._task.done() and self._task.result()))
+            await until(lambda: self.node is not None or (self._task.done() and self._task.result()))
         return self.node
 
     async def stop(self) -> None:

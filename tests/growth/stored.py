@@ -112,10 +112,16 @@ async def stored_timers(bench, size):
         while await timers.due(f"now{number}"):  # noqa: ASYNC110 - reading `fired` would add its own cost
             await asyncio.sleep(0.02)
 
+    async def fire_after_start(timers):
+        """Do not poll: the polls would count as reads of the start, and their number depends on its duration."""
+        await timers.set("nowstart", after=timedelta(0))
+        await timers.fired(head).run_first()
+
     timers = await opened()
     await fill(lambda number: timers.set(f"t{number}", after=DAY), size)
     await fire(timers, "first")
-    timers = await bench.restarted(opened, lambda timers: fire(timers, "start"))
+    head = (await timers.fired().run_first()).position
+    timers = await bench.restarted(opened, fire_after_start)
     count_reads_of_start(bench)
     await bench.each("set and fire", lambda number: fire(timers, number))
     await bench.idle()

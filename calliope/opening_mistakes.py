@@ -1,7 +1,10 @@
 """`OpenedByAsyncWith`: explains the usual mistakes with a class that is used as `async with Class.open(…)`."""
 
 import os
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Self
+from collections.abc import Awaitable
+from inspect import isawaitable  # noqa: TID251
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Self, TypeGuard
 
 _OWN_PACKAGES = ("calliope.", "replication.")
 
@@ -30,6 +33,16 @@ class OpenedByAsyncWith:
 
         def __exit__(self, *_: object) -> None:
             """Do nothing. Without this method, Python would not call `__enter__`."""
+
+
+def must_be_awaited(result: object) -> TypeGuard[Awaitable[Any]]:
+    """Return whether the result of a user's function is awaitable, and not only in order to explain a mistake.
+
+    A plain function may well return a journal, as `journals.pop` does.
+    """
+    if type(result) is CoroutineType:
+        return True
+    return isawaitable(result) and getattr(type(result), "__await__", None) is not vars(OpenedByAsyncWith)["__await__"]
 
 
 def _remedy(cls: type) -> str:

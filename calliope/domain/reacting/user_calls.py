@@ -1,7 +1,8 @@
 """`finish`: awaits functions of users, and makes sure that their errors are not mistaken for cancellation."""
 
 import asyncio
-from collections.abc import Awaitable
+
+from calliope.opening_mistakes import must_be_awaited
 
 
 async def finish(call: object) -> None:
@@ -17,7 +18,7 @@ async def finish(call: object) -> None:
         RuntimeError: the function raised `CancelledError` although no caller has cancelled it.
         Exception: the error that the function raised.
     """
-    if not isinstance(call, Awaitable):
+    if not must_be_awaited(call):
         return
     try:
         await call

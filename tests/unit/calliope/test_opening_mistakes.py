@@ -7,6 +7,9 @@ from pathlib import Path
 import pytest
 
 from calliope import EventEncodingError, Journal, Sink, Source
+from calliope.domain import InMemory, Projection
+from calliope.domain.reacting.user_calls import finish
+from crdts import GSet
 from replication import Node
 from replication.records import Records
 from replication.spaces import Hub
@@ -50,6 +53,49 @@ def test_a_subclass_may_take_a_path():
 @dataclass
 class Sale:
     cents: int
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("kind", OPENED)
+async def test_a_callback_of_a_flow_or_a_job_may_return_what_is_opened(tmp_path, kind):
+    by_name = {name: kind.open(tmp_path / name, **OPENED[kind]) for name in ("north", "south")}
+    await finish(by_name["north"])
+    await Source.of("north", "south").on_each(by_name.get).run_with(Sink.for_each(by_name.pop))
+    assert not by_name
+
+
+@pytest.mark.anyio
+async def test_a_handler_of_a_projection_may_return_a_journal():
+    async with Journal.open("memory://") as journal:
+        await journal.event_stream("north", Sale).persist(Sale(5))
+        view = InMemory(dict)
+        projection = Projection("shops", journal, view, attempts=1)
+        projection.on(Sale)(lambda record, shops: shops.setdefault(record.stream_id, journal))
+        await projection.catch_up()
+        assert view.view == {"north": journal}
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+async def test_a_predicate_may_return_a_node():
+    async with Node.open("memory://", replica_id="till") as node:
+        await node.replicator.update("open", GSet, lambda shops: shops.add("north"))
+        assert "north" in await node.replicator.wait_until("open", lambda shops: "north" in shops and node)
+
+
+@pytest.mark.anyio
+async def test_a_subclass_that_defines_how_it_is_awaited_is_awaited():
+    class Shop(Journal):
+        def __init__(self):
+            self.awaited = False
+
+        def __await__(self):
+            self.awaited = True
+            return iter(())
+
+    shop = Shop()
+    await Source.of(shop).run_with(Sink.for_each(lambda each: each))
+    assert shop.awaited
 
 
 class Plain:

@@ -29,6 +29,7 @@ WRITERS = {
     "write_documents 1": ["documents-1.db.gz", "node-documents-1.db.gz"],
     "write_files": ["files-1.tar.gz"],
     "write_hub_backup": ["hub-backup-1.tar.gz"],
+    "write_json_documents": ["json-documents-1.json"],
     "write_outbox outbox-1.sql": ["outbox-1.sql"],
     "write_personal tests/data/stored/personal-2.tar.gz": ["personal-2.tar.gz"],
     "write_records": ["records-1.tar.gz"],

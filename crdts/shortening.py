@@ -76,6 +76,13 @@ def _shown_fields(value: Any) -> Iterable[tuple[str, Any]] | None:
         return zip(value._fields, value, strict=True)
     if "__create_fn__" in getattr(getattr(write, "__wrapped__", None), "__qualname__", ""):
         return ((field.name, getattr(value, field.name)) for field in fields(value) if field.repr)
-    if getattr(getattr(write, "__code__", None), "co_filename", "").startswith("<attrs generated"):
+    if _is_generated_by_attrs(write):
         return ((field.name, getattr(value, field.name)) for field in value.__attrs_attrs__ if field.repr is True)
     return None
+
+
+def _is_generated_by_attrs(write: Any) -> bool:
+    # Newer versions of attrs wrap the generated method. A wrapper of the application may hide fields, so it stays.
+    if getattr(write, "__globals__", {}).get("__package__") == "attr":
+        write = getattr(write, "__wrapped__", write)
+    return getattr(getattr(write, "__code__", None), "co_filename", "").startswith("<attrs generated")

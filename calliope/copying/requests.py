@@ -53,7 +53,7 @@ async def _named(source: EventStore, page: Sequence[StoredRecord]) -> dict[int, 
             named[start] = first_time
 
     unclear = [start for start in range(len(page)) if page[start].attributes.event_id and _may_go_on(page, start)]
-    await submitted_in_order([lambda start=start: ask(start) for start in unclear])  # type: ignore[misc]
+    await submitted_in_order([lambda start=start: ask(start) for start in unclear])
     return named
 
 

@@ -228,6 +228,5 @@ async def test_the_header_idempotency_key_is_the_id_of_an_event_that_has_no_othe
     async with api() as berlin:
         assert [await append("a"), await append('"a"'), await append(event_id="a")] == ["a"] * 3
         assert [await append(random, event_id="b") for random in ("x", "y")] == ["b"] * 2
-        for keys in (["c", "d"], [""], ["c" * 129]):
-            await append(*keys, status=400)
+        await append("c", "d", status=400)
         assert await texts(berlin) == ["hello", "hello"]

@@ -93,8 +93,8 @@ class JobRenewed:
     Attributes:
         job_id: the job.
         runner: the scheduler that runs it now.
-        resumptions: how often the run has begun again, apart from the times that ended in a clean stop; None: as
-            often as before.
+        resumptions: how often the run has begun again, minus its clean stops; None: as before. So it is -1 while a run
+            that was never killed waits after a clean stop.
     """
 
     job_id: str

@@ -28,7 +28,7 @@ class PastRun:
     Attributes:
         id: the `JobRun.id`; empty if the start of the run was not read.
         call: the task and data with which it began; None if the events that were read do not show them.
-        resumptions: how often it began again, apart from the times that ended in a clean stop.
+        resumptions: how often it began again, minus its clean stops; at least -1.
         is_cancelled: whether `cancel` forbids that it begins again.
     """
 

@@ -1,6 +1,7 @@
 """A run that was interrupted, or has failed, begins again as it was. No job ends the workers for good."""
 
 import json
+import threading
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path
@@ -9,13 +10,14 @@ import anyio
 import msgspec
 import pytest
 
-from calliope.domain import Every, JobFailed, JobRun, JobSucceeded, Once, Retention
+from calliope.domain import Every, JobFailed, JobRun, JobSucceeded, Once, Retention, in_thread
 from calliope.domain.jobs import events
 from calliope.domain.jobs.events import JobCall, RepeatedRun
 from calliope.domain.jobs.work import RESUMPTIONS_MAX
 from calliope.errors import CalliopeError
 from calliope.inspection.jobs import failures_of, retry_run
 from tests.unit.domain.scheduling import MINUTE, START, UnreliableWorld, rest
+from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 
@@ -138,6 +140,55 @@ async def test_deployments_do_not_use_up_the_resumptions_of_a_long_run(world: Un
     assert (len(world.ended), await world.recorded(JobFailed)) == (1, [])
 
 
+@pytest.mark.parametrize("kills", [RESUMPTIONS_MAX, RESUMPTIONS_MAX + 1])
+async def test_clean_stops_neither_add_to_the_kills_nor_take_any_away(world: UnreliableWorld, kills: int) -> None:
+    await world.scheduler().schedule("export", "work", Once(START))
+    for _ in range(kills):
+        world.lasts_seconds = 60
+        await work(world)
+        await interrupt(world)
+    await work(world)
+    assert (len(world.ended), len(await world.recorded(JobFailed))) == ((1, 0) if kills == RESUMPTIONS_MAX else (0, 1))
+
+
+async def test_a_stop_is_clean_even_if_a_thread_goes_on_until_its_process_is_killed(world: UnreliableWorld) -> None:
+    begun, killed = threading.Event(), threading.Event()
+
+    def export(_: JobRun) -> None:
+        begun.set()
+        killed.wait()
+
+    async def deploy() -> None:
+        async with world.scheduler(runner="one", tasks={"work": in_thread(export)}).running():
+            await until(begun.is_set)
+
+    async def is_stop_noted() -> bool:
+        return [each.resumptions for each in await world.recorded(events.JobRenewed)] == [1, 0]
+
+    await world.scheduler().schedule("export", "work", Once(START))
+    await interrupt(world)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(deploy)
+        try:
+            await until(is_stop_noted)
+        finally:
+            killed.set()
+
+
+async def test_a_function_that_ends_its_worker_is_no_clean_stop(world: UnreliableWorld) -> None:
+    class Exit(BaseException):
+        """Like `SystemExit`, which would end the event loop of the test."""
+
+    async def export(_: JobRun) -> None:
+        raise Exit
+
+    await world.scheduler().schedule("export", "work", Once(START))
+    for _ in range(3):
+        with pytest.raises(Exit), anyio.fail_after(60):
+            await world.scheduler(runner="one", tasks={"work": export}).run()
+    assert [each.resumptions for each in await world.recorded(events.JobRenewed)] == [1, 2]
+
+
 @pytest.mark.parametrize("schedule", [Once(START + MINUTE), Every(MINUTE)], ids=["once", "every"])
 async def test_the_interrupted_run_of_a_cancelled_job_does_not_begin_again(
     world: UnreliableWorld, schedule: Once | Every
@@ -207,6 +258,7 @@ def test_the_stored_additions_to_the_events_of_jobs_are_read() -> None:
         events.JobStarted("plan", "second", START, "", RepeatedRun("first", call)),
         events.JobRenewed("plan", "one", resumptions=2),
         events.JobCancelled("plan", ends_run=True),
+        events.JobRenewed("plan", "one", resumptions=-1),
     ]
     sample = json.loads(SAMPLE.read_text())
     assert [msgspec.convert(each, type(event)) for each, event in zip(sample, expected, strict=True)] == expected

@@ -42,7 +42,11 @@ class Pauses:
 
     def extend(self) -> None:
         """Restart the time, because there was progress."""
-        self._progress_at = time.monotonic()
+        self.extend_from(time.monotonic())
+
+    def extend_from(self, progress_at: float) -> None:
+        """Count the time from a moment of the monotonic clock, unless there was later progress."""
+        self._progress_at = max(self._progress_at, progress_at)
         self._give_up_at = self._progress_at + self._seconds
 
     def next_seconds(self) -> float:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 import trustme
+from nats.aio.client import Client
 
 from calliope import (
     Journal,
@@ -70,6 +71,23 @@ async def test_a_connection_may_be_encrypted(tmp_path: Path, monkeypatch: pytest
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "other"))
         with pytest.raises(StorageError, match="certificate verify failed"):
             await NatsStore.open(url)
+
+
+@pytest.mark.parametrize("is_old_library", [False, True])
+async def test_with_tls_a_server_without_it_gets_no_byte(monkeypatch: pytest.MonkeyPatch, is_old_library: bool) -> None:
+    if is_old_library:  # nats-py 2.15 and 2.16 encrypt only if the server demands it
+        monkeypatch.setattr(Client, "_tls_required", property(lambda _: False, lambda _, value: None), raising=False)
+    received = asyncio.Queue[bytes]()
+
+    async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b'INFO {"version": "2.12.1", "auth_required": true, "max_payload": 1048576}\r\n')
+        received.put_nowait(await reader.readline())
+        writer.close()
+
+    async with await asyncio.start_server(greet, "127.0.0.1", 0) as server, asyncio.timeout(PATIENCE_SECONDS):
+        with pytest.raises(StorageError, match=r"TLS|secure connection"):
+            await NatsStore.open(f"nats://ada:secret@127.0.0.1:{server.sockets[0].getsockname()[1]}/orders?tls=yes")
+        assert await received.get() == b""
 
 
 async def test_a_server_that_cannot_hold_a_journal_is_refused() -> None:

@@ -10,6 +10,11 @@ from nats.aio.msg import Msg
 from calliope.stores.retry import Pauses
 
 
+def says_nobody_listens(message: Msg) -> bool:
+    """Return whether a message is the server's report that no stream has received the request."""
+    return message.headers is not None and message.headers.get("Status") == "503"
+
+
 class Answer:
     """The answer to a request: one message, or several up to the last one.
 
@@ -55,7 +60,7 @@ class Answer:
 
     def add(self, message: Msg) -> None:
         """Add a message to the answer."""
-        if message.headers is not None and message.headers.get("Status") == "503":
+        if says_nobody_listens(message):
             self.fail(nats.errors.NoRespondersError())
             return
         self._messages.append(message)
@@ -68,6 +73,10 @@ class Answer:
         """End the wait with an error."""
         if not self._future.done():
             self._future.set_exception(error)
+
+    def has_come(self) -> bool:
+        """Return whether the answer is complete or has failed."""
+        return self._future.done()
 
     async def comes_within(self, seconds: float) -> bool:
         """Wait for at most `seconds`; return whether the answer is complete or has failed."""

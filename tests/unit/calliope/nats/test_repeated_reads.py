@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from types import SimpleNamespace
 from typing import Any
 
 import nats.errors
@@ -9,6 +10,7 @@ import pytest
 
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.connection import ANSWERS_TOGETHER_MAX, NatsConnection
+from calliope.stores.nats.client.errors import NoAnswerError
 from calliope.stores.retry import Pauses
 
 REQUESTS = 5 * ANSWERS_TOGETHER_MAX
@@ -64,3 +66,28 @@ def test_reads_take_turns_after_a_lost_connection_and_writes_do_not(
         return connection.peak
 
     assert asyncio.run(ask_all()) == peak
+
+
+@pytest.mark.parametrize(("answers", "attempts"), [(False, ANSWERS_TOGETHER_MAX), (True, REQUESTS)])
+def test_the_wait_for_a_turn_uses_up_the_timeout_unless_the_server_answers_other_reads(
+    monkeypatch: pytest.MonkeyPatch, *, answers: bool, attempts: int
+) -> None:
+    connection, timeouts_passed = Dropped(), 0
+    monkeypatch.setattr("calliope.stores.retry.time", SimpleNamespace(monotonic=lambda: 600 * timeouts_passed))
+
+    async def take_the_whole_timeout(*_: object) -> list[object]:
+        nonlocal timeouts_passed
+        await asyncio.sleep(0)
+        timeouts_passed += 1
+        if not answers:
+            raise TimeoutError
+        connection.answered_at = 600 * timeouts_passed
+        return []
+
+    async def read_all() -> list[Any]:
+        reads = [connection.ask_for_many(("$JS.API.DIRECT.GET.orders", b"", None), bool) for _ in range(REQUESTS)]
+        return await asyncio.gather(*reads, return_exceptions=True)
+
+    monkeypatch.setattr(connection, "_attempt", take_the_whole_timeout)
+    assert set(map(type, asyncio.run(read_all()))) == {list if answers else NoAnswerError}
+    assert timeouts_passed == attempts

@@ -121,9 +121,7 @@ class Publisher:
             )
         pauses = pauses or Pauses(self.connection.address.timeout_seconds)
         size = sum([len(message) for _, message, _ in messages])
-        has_waited = await self._window.enter(len(messages), size)
-        if has_waited:  # on a slow network, the wait behind writes that were answered is progress
-            pauses.extend_from(self.connection.answered_at)
+        await self._window.enter(len(messages), size)
         try:
             while True:
                 asked = _with_headers(messages)
@@ -188,17 +186,14 @@ class Window:
         """Count small messages as being on their way."""
         self._count += count
 
-    async def enter(self, count: int, size: int) -> bool:
-        """Wait until there is room for a request, or nothing else is on its way; return whether it had to wait."""
-        has_waited = False
+    async def enter(self, count: int, size: int) -> None:
+        """Wait until there is room for a request, or until nothing else is on its way."""
         while self._count and (self._count + count > PUBLISHED_MAX or self._bytes + size > PUBLISHED_BYTES_MAX):
             turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiting.append(turn)
             await turn
-            has_waited = True
         self._count += count
         self._bytes += size
-        return has_waited
 
     def leave(self, count: int, size: int) -> None:
         """Free the room of a request and let waiting requests continue."""

@@ -91,3 +91,13 @@ def test_the_wait_for_a_turn_uses_up_the_timeout_unless_the_server_answers_other
     monkeypatch.setattr(connection, "_attempt", take_the_whole_timeout)
     assert set(map(type, asyncio.run(read_all()))) == {list if answers else NoAnswerError}
     assert timeouts_passed == attempts
+
+
+def test_a_write_gets_back_the_time_that_its_reads_spent_behind_a_slow_transfer(monkeypatch) -> None:
+    now = 0
+    monkeypatch.setattr("calliope.stores.retry.time", SimpleNamespace(monotonic=lambda: now))
+    connection, pauses = Dropped(), Pauses(30)
+    now = 100
+    monkeypatch.setattr(connection, "_client", SimpleNamespace(traffic=SimpleNamespace(slow_progress_at=90)))
+    asyncio.run(connection.ask(("calliope.orders.e", b"scan", None), pauses=pauses))
+    assert pauses.left == 20

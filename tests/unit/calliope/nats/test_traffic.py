@@ -59,7 +59,9 @@ def test_a_large_message_that_may_be_on_its_way_is_waited_for(monkeypatch: pytes
 
 
 def test_the_time_is_extended_while_much_comes() -> None:
-    pauses = settle(Connection(50), 3_600)
+    connection = Connection(50)
+    pauses = settle(connection, 3_600)
+    assert connection.traffic.slow_progress_at
     assert pauses.left + pauses.passed > 3_600
 
 

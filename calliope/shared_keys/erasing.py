@@ -36,11 +36,11 @@ async def _destroy(
     keyring = erasures.keyring
     local_keys = await _local_keys(notices, keyring)
     imported, receivers = await imported_keys(stream, {person for notice in notices for person in notice.people})
-    further_keys = {*local_keys.values(), *imported, *receivers, *await keyring.ids_of([ANYBODY])}
+    further_keys = {*local_keys.values(), *imported, *receivers}
     # The ids of the notices come last, because a destroyed one says that all else is done.
     key_ids = [*shared_keys, *further_keys, *[notice.id for notice in notices]]
     if keyring.read_only:  # another process must destroy them; this one only stops using them
-        keyring.hide(key_ids)
+        keyring.hide([*key_ids, *await keyring.ids_of([ANYBODY])])
         return
     people = {*imported.values(), *[ledger.people_of[each] for each in shared_keys if each in ledger.people_of]}
     await keyring.fetch([*shared_keys, *imported])  # they decrypt the subjects in the notices

@@ -1,18 +1,20 @@
 """`Club`: two workers, an operator and the model, with the invariants that hold after every step. It has no rules."""
 
+import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from io import StringIO
 from itertools import count
 
 import pytest
 
-from calliope import AggregateClosedError, RecordedEvent
+from calliope import AggregateClosedError, RecordedEvent, UntypedEvent
 from calliope.domain import Repository
 from calliope.inspection import remains_of
 from tests.property.choices import Choices
 from tests.property.club.interruptions import Action, Process
-from tests.property.club.model import Fact, Happened, History, Joined, Line, People, Visited, line_of
+from tests.property.club.model import MARKER, Fact, Happened, History, Joined, Line, People, Visited, line_of
 from tests.property.club.places import Files
 from tests.property.club.worker import PROJECTIONS, VIEWS, Card, Worker
 from tests.property.machines import Machine
@@ -58,6 +60,9 @@ class Club(Machine):
     async def begin(self, choices: Choices) -> None:
         self.stack, self.workers = AsyncExitStack(), list[Worker]()
         self.places = type(self).new_places(self.stack)
+        self.log = StringIO()
+        logging.getLogger().addHandler(handler := logging.StreamHandler(self.log))
+        self.stack.callback(logging.getLogger().removeHandler, handler)
         self.url, self.archive_url = self.places.new_url(), self.places.new_url()
         self.history, self.people, self.numbers = History(), People(), count(1)
         self.batch, self.faults = choices.pick([1, 2, 100]), list[str]()
@@ -192,6 +197,15 @@ class Club(Machine):
         for member in MEMBERS:
             if found := [each for each in self.people.addresses_of(member) if each.encode() in readable]:
                 assert await remains_of(self.operator.journal, member), f"nothing remains, but {found} can be read"
+        report = await self.operator.journal.snapshots.load_snapshot("report", list[str])
+        assert report is None or self.people.forgotten.isdisjoint(report.state), "a snapshot has a forgotten person"
+
+    async def check_no_marker(self) -> None:
+        """No erasure reaches plain text in a journal or a log, so no address may ever get there."""
+        own = self.operator.journal.records(prefix="calliope:", event_type=UntypedEvent, skip_removed=True)
+        assert MARKER not in repr([each.data async for each in own]), "an event of the library has an address"
+        assert MARKER.encode() not in self.places.journal_files(), "a journal's file has an address"
+        assert MARKER not in self.log.getvalue(), "the log has an address"
 
     async def check_aggregate(self, cards: Repository[Card, Happened, Happened], stream_id: str) -> None:
         if stream_id in self.history.closed:

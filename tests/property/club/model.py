@@ -23,6 +23,15 @@ class Visited:
     is_bad: bool
 
 
+@event("club-reminder-due")
+@dataclass(frozen=True)
+class ReminderDue:
+    stream_id: str
+
+
+MARKER = "@example.org"
+"""The end of every address."""
+
 Happened = Joined | Visited
 """Each event of a story has its own number. Handlers fail at a bad event, unless they are repaired."""
 
@@ -100,7 +109,7 @@ class People:
     def addresses_of(self, member: str) -> list[str]:
         """Return all addresses that a member has had; the last one is not forgotten."""
         former = sorted(address for address in self.forgotten if address.startswith(f"{member}."))
-        return [*former, f"{member}.{len(former)}@example.org"]
+        return [*former, f"{member}.{len(former)}{MARKER}"]
 
     def forget(self, member: str) -> None:
         self.forgotten.add(self.addresses_of(member)[-1])

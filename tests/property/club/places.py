@@ -37,6 +37,11 @@ class Files:
         """Return what can be read of the views apart from their tables."""
         return b"".join(path.read_bytes() for path in self.folder.glob("views.db*"))
 
+    def journal_files(self) -> bytes:
+        """Return the content of the journals, archives and backups that are in files."""
+        paths = [*self.folder.glob("journal-*"), *self.folder.glob("backup-*/*")]
+        return b"".join(path.read_bytes() for path in paths if path.is_file())
+
 
 class Schemas(Files):
     """The places of one story on PostgreSQL."""

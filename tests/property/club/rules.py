@@ -30,7 +30,7 @@ from calliope.inspection import remains_of, wait_until_forgotten
 from tests.property.choices import Choices
 from tests.property.club.club import MEMBERS, STREAMS, WORKERS, Club, Trouble, trouble_within
 from tests.property.club.interruptions import Process, point
-from tests.property.club.model import Fact, Happened, History, Joined, Line, Visited, line_of
+from tests.property.club.model import Fact, Happened, History, Joined, Line, ReminderDue, Visited, line_of
 from tests.property.club.worker import PROJECTIONS, VIEWS, Card, Worker
 from tests.property.machines import rule
 
@@ -72,6 +72,7 @@ class ClubStory(Club):
     async def end(self) -> None:
         await self.settle()
         await self.check()
+        await self.check_no_marker()
 
     # Aggregates.
 
@@ -108,6 +109,24 @@ class ClubStory(Club):
     async def forget(self, worker: int, member: str, trouble: Trouble | None) -> None:
         is_done = await self.attempt(worker, partial(self.workers[worker].journal.forget, member), trouble)
         if is_done or not await self.operator.journal.keyring.ids_of([member]):
+            self.people.forget(member)
+
+    @rule(worker=WORKERS, member=MEMBERS, at=[0, 1, 2], is_killed=FLAG, weight=2)
+    async def snapshot_during_forget(self, worker: int, member: str, at: int, is_killed: bool) -> None:
+        """At a point of `forget`, a worker that has seen no erasure yet saves a report with all addresses."""
+        await self.start(1 - worker, self.workers[1 - worker].version)
+        forgetting, snapshots = self.workers[worker], self.workers[1 - worker].journal.snapshots
+        addresses = [line_of(each.data)[1] for each in await self.records()]
+
+        async def save() -> None:
+            await snapshots.save_snapshot("report", addresses, sequence_number=next(self.numbers), keep=1)
+            if is_killed:
+                await forgetting.kill()
+
+        await forgetting.run(partial(forgetting.journal.forget, member), at, save)
+        if forgetting.is_dead:
+            await self.start(worker, forgetting.version)
+        if not await self.operator.journal.keyring.ids_of([member]):
             self.people.forget(member)
 
     @rule(worker=WORKERS, stream_id=STREAMS)
@@ -278,6 +297,26 @@ class ClubStory(Club):
         for parked in await events.all():
             await events.skip(parked)
             self.history.skipped.add((parked.follower.removeprefix("projection:"), self._bad_at(parked.position)))
+
+    @rule(lambda club: not club.history.closed, worker=WORKERS, stream_id=STREAMS, keeps_personal_data=FLAG, weight=2)
+    async def refuse_reminder(self, worker: int, stream_id: str, keeps_personal_data: bool) -> None:
+        """A handler looks addresses up, and its error quotes them. The parked event is then skipped."""
+        journal, name = self.workers[worker].journal, f"reminders-{next(self.numbers)}"
+        target = AtLeastOnce(None, JournalOffsets(journal))
+        reminders = Projection(name, journal, target, prefix=name, attempts=1, keeps_personal_data=keeps_personal_data)
+
+        @reminders.on(ReminderDue)
+        async def remind(record: RecordedEvent[ReminderDue], _: None) -> None:
+            raise ValueError(f"no such mailbox: {(await self.workers[worker].cards.load(record.data.stream_id)).state}")
+
+        async def run() -> None:
+            due = await journal.event_stream(name, ReminderDue).persist(ReminderDue(stream_id))
+            with pytest.raises(ProjectionParkedError, match="ValueError"):
+                await reminders.catch_up()
+            await reminders.skip(due.position)
+
+        await self.attempt(worker, run, None)
+        await self.check_no_marker()
 
     @rule(worker=WORKERS, name=VIEWS, trouble=trouble_within(24, *ANYTHING), weight=2)
     async def deploy(self, worker: int, name: str, trouble: Trouble | None) -> None:

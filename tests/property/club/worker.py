@@ -87,7 +87,7 @@ class Worker(Process):
     async def _handle(self, name: str, record: RecordedEvent[Happened], rows: SqlTransaction | None) -> None:
         await point()
         if record.data.is_bad and not self.is_repaired:
-            raise ValueError("a bad event")
+            raise ValueError(f"a bad event: {record.data}")
         number, email = line_of(record.data)
         self.on_handled(self, name, (number, email))
         if rows is not None:

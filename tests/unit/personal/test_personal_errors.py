@@ -3,12 +3,12 @@
 import logging
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import anyio
 import pytest
 
-from calliope import Journal, UntypedEvent
+from calliope import EventDecodingError, Journal, UntypedEvent, event, upcast
 from calliope.domain import (
     InMemory,
     Once,
@@ -21,12 +21,15 @@ from calliope.domain import (
     Scheduler,
     Send,
     SetDeadline,
+    SqlView,
     UnsavedSnapshotWarning,
 )
 from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.flow import Backoff
+from calliope.personal import Personal
 from calliope.streams.snapshots import UnreadableSnapshotWarning
-from tests.unit.personal.people import ADA, Moved, Registered
+from tests.unit.personal.addresses import TABLE, addresses, book
+from tests.unit.personal.people import ADA, Moved, Registered, addresses_in, opened
 from tests.unit.retention.journals import stored
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
@@ -160,3 +163,83 @@ async def test_an_encrypted_snapshot_does_not_fit_its_type(journal):
     with pytest.warns(UnreadableSnapshotWarning) as warned:
         assert await journal.snapshots.load_snapshot("people", Literal["other"]) is None
     assert ADA not in str(warned[0].message)
+
+
+async def error_of(journal, look_up, target=None, **options) -> str:
+    """Return the error of a projection whose handler quotes what it has looked up."""
+    projection = Projection("mails", journal, target or InMemory(list), attempts=1, **options)
+
+    @projection.on(Moved)
+    async def send(record, view) -> None:
+        raise ValueError(await look_up(view))
+
+    with pytest.raises(ProjectionParkedError) as caught:
+        await projection.catch_up()
+    return str(caught.value)
+
+
+HIDDEN = "ValueError; its text is left out"
+
+
+async def test_a_handler_quotes_the_result_of_a_command(journal, caplog):
+    customers = book(journal)
+    await customers.load("people")  # the handler then needs no key
+    assert HIDDEN in await error_of(journal, lambda _: customers.execute("people", Moved("ada", "FR")))
+    assert "on_forgotten" not in caplog.text
+
+
+async def test_a_handler_quotes_a_view_in_memory(journal):
+    projection, target = addresses_in(journal)
+    await projection.catch_up()
+
+    async def look_up(_):
+        return target.view["ada"]
+
+    assert HIDDEN in await error_of(journal, look_up)
+
+
+@pytest.mark.slow
+async def test_a_handler_quotes_another_table_in_its_first_batch(journal, tmp_path):
+    path, sent = tmp_path / "views.db", "CREATE TABLE IF NOT EXISTS sent (id TEXT)"
+    async with SqlView(path, TABLE) as people, SqlView(path, sent) as view:
+        await addresses(journal, people).catch_up()
+        assert HIDDEN in await error_of(journal, lambda rows: rows.fetch("SELECT email FROM person"), view)
+
+
+async def test_a_handler_that_keeps_no_personal_data_may_have_them_from_anywhere(journal):
+    assert HIDDEN in await error_of(journal, fail, keeps_personal_data=False)
+
+
+@pytest.mark.parametrize("keeps", [False, True])
+async def test_a_journal_without_keys_hides_texts_only_after_a_lookup(journal, keeps):
+    async with Journal.open("memory://") as plain:
+        await plain.event_stream("moves", Moved).persist(Moved("ada", "GB"))
+        assert "KeyError: 'GB'" in await error_of(plain, lambda _: {}["GB"], keeps_personal_data=keeps)
+        assert HIDDEN in await error_of(plain, lambda _: book(journal).load("people"), keeps_personal_data=keeps)
+
+
+@event("errors-enrolled")
+@dataclass
+class EnrolledAtFirst:
+    patient_id: str
+    name: Annotated[str, Personal("patient_id")]
+
+
+@event("errors-enrolled", version=2)
+@dataclass
+class Enrolled:
+    patient_id: str
+    initial: Annotated[str, Personal("patient_id")]
+
+
+upcast(Enrolled, from_version=1)(lambda old: {**old, "initial": old["name"][0]})
+
+
+@pytest.mark.slow
+async def test_the_error_of_an_upcaster_points_to_the_erasure(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("patients", EnrolledAtFirst).persist(EnrolledAtFirst("ada", "Ada"))
+        await journal.forget("ada")
+    async with opened(tmp_path) as journal:
+        with pytest.raises(EventDecodingError, match="may have met an erased value"):
+            await journal.event_stream("patients", Enrolled).query().run_collect()

@@ -182,3 +182,57 @@ async def test_an_archived_aggregate_loads_after_forget(is_read, tmp_path):
         assert moved.events == (3 if is_read else 0)
         await journal.forget("ada")
         assert (await book(journal).load("book")).state == {"ada": "", "grace": GRACE}
+
+
+@pytest.fixture
+async def journal(anyio_backend):
+    """A journal in which Ada was forgotten after the first snapshot."""
+    async with Journal.open("memory://", keys="memory://") as journal:
+        for command in (Registered("ada", ADA), Registered("grace", GRACE)):
+            await book(journal).execute("book", command)
+        await journal.forget("ada")
+        yield journal
+
+
+async def test_an_aggregate_saves_snapshots_again_after_each_erasure(journal):
+    customers = book(journal)
+    await customers.execute("book", Moved("grace", "US"))
+    assert (await journal.snapshots.load_snapshot("book", Addresses)).state == {"ada": "", "grace": GRACE}
+    await journal.forget("grace")
+    await customers.execute("book", Moved("grace", "GB"))
+    assert (await journal.snapshots.load_snapshot("book", Addresses)).state == {"ada": "", "grace": ""}
+
+
+async def test_an_aggregate_with_too_many_people_saves_no_snapshot_after_an_erasure(journal, monkeypatch):
+    monkeypatch.setattr("calliope.personal.snapshots.KEYS_MAX", 1)
+    await book(journal).execute("book", Registered("alan", "alan@example.org"))
+    assert await saved(journal) == [2]
+
+
+async def test_an_aggregate_saves_no_state_that_an_erasure_has_overtaken(journal, monkeypatch):
+    customers = book(journal)
+    save = customers._save_snapshot
+
+    async def overtaken(aggregate):
+        await journal.forget("grace")
+        await save(aggregate)
+
+    monkeypatch.setattr(customers, "_save_snapshot", overtaken)
+    await customers.execute("book", Moved("grace", "US"))
+    assert await saved(journal) == [2]
+
+
+async def test_an_old_state_is_not_saved_after_a_snapshot_that_no_longer_names_the_person(journal):
+    for _ in range(2):
+        await book(journal).execute("book", Moved("grace", "US"))
+    await journal.snapshots.save_snapshot("book", {"ada": ADA, "grace": GRACE}, sequence_number=4)
+    assert await saved(journal) == [3, 2]
+
+
+async def test_a_trimmed_stream_of_other_people_gets_snapshots_after_an_erasure(journal):
+    for _ in range(6):
+        await book(journal).execute("moves", Moved("grace", "US"))
+    assert (await journal.delete_events(stream_id="moves", needs_snapshot=True)).events
+    await journal.event_stream("moves", Moved).persist(Moved("grace", "GB"))
+    await journal.snapshots.save_snapshot("moves", {"grace": "GB"}, sequence_number=7)
+    assert await saved(journal, "moves") == [7, 6, 4]

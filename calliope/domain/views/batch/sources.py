@@ -5,8 +5,8 @@ queries that `SqlView`, or if its SQL names one of the tables after `FROM`, `JOI
 """
 
 import re
-from collections.abc import Callable, Collection
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import lru_cache
 
 from sqlalchemy.ext.asyncio import AsyncConnection
@@ -34,8 +34,19 @@ class Sources:
         self._personal: dict[str, set[str]] = {}
         self._known_until = 0.0
 
-    async def note_batch(self, statements: Collection[str], own: Collection[str]) -> None:
-        """Note the tables of other views that a batch has read."""
+    @asynccontextmanager
+    async def noting_batch(self, own: Collection[str]) -> AsyncIterator[set[str]]:
+        """Provide a set for the statements of a batch. Afterwards note the tables of other views that they read."""
+        statements = set[str]()
+        try:
+            yield statements
+        except Exception:
+            with suppress(Exception):  # the caller needs the batch's own error
+                await self._note_statements(statements, own)  # that error may quote what the batch has read
+            raise
+        await self._note_statements(statements, own)
+
+    async def _note_statements(self, statements: Collection[str], own: Collection[str]) -> None:
         await self.note(set[str]().union(*map(_read_by, statements)) - _bare(own))
 
     async def note(self, tables: Collection[str]) -> None:
@@ -43,9 +54,11 @@ class Sources:
         if not tables or not IN_VIEWS.are_watched:
             return
         if monotonic() > self._known_until:
-            self._known_until = monotonic() + TRUSTED_SECONDS
-            async with self._connecting() as connection:
-                entries = await other_entries(connection, "")
+            try:
+                async with self._connecting() as connection:
+                    entries = await other_entries(connection, "")
+            finally:  # only now, or a concurrent handler would trust a list that is still empty
+                self._known_until = monotonic() + TRUSTED_SECONDS
             self._personal = {name: _bare(each.owned or ()) for name, each in entries.items() if each.view_id}
         for name, owned in self._personal.items():
             if owned & _bare(tables):

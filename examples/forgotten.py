@@ -30,8 +30,8 @@ class Ordered:
     amount: int
 
 
-ADA = Registered("17", "Ada", "St James's Square, London")
-GRACE = Registered("18", "Grace", "Arlington, Virginia")
+ADA = Registered("customer-17", "Ada", "St James's Square, London")
+GRACE = Registered("customer-18", "Grace", "Arlington, Virginia")
 
 
 async def show(title: str, shop: Path, keys: Path) -> None:
@@ -44,12 +44,12 @@ async def show(title: str, shop: Path, keys: Path) -> None:
 async def main(folder: Path) -> None:
     shop, keys, backup = folder / "shop.db", folder / "keys.db", folder / "backup.db"
     async with Journal.open(shop, keys=keys) as journal:
-        await journal.event_stream("shop", Registered | Ordered).persist([ADA, Ordered("17", 30), GRACE])
+        await journal.event_stream("shop", Registered | Ordered).persist([ADA, Ordered("customer-17", 30), GRACE])
     shutil.copy(shop, backup)  # without the keys
 
     await show("Before", shop, keys)
     async with Journal.open(shop, keys=keys) as journal:
-        await journal.forget("17")
+        await journal.forget("customer-17")
     await show("After", shop, keys)
     await show("The backup, made before", backup, keys)
 

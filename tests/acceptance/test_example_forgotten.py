@@ -17,5 +17,5 @@ def test_the_forgotten_customer_is_in_no_file_and_all_else_stays(
     assert "St James's Square" in before
     assert "St James's Square" not in after
     assert after.count("(forgotten)") == 4  # in the journal and in the backup
-    assert after.count("Ordered(customer_id='17', amount=30)") == after.count("Arlington") == 2
+    assert after.count("Ordered(customer_id='customer-17', amount=30)") == after.count("Arlington") == 2
     assert after.endswith("Files that contain the address: none\n")

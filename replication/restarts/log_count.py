@@ -1,4 +1,4 @@
-"""Warns of a replica that begins many logs, and of a cluster near the number of logs at which replication stops."""
+"""Warns of a replica that begins many logs, and of a cluster with so many logs that they become expensive."""
 
 import logging
 from collections import Counter
@@ -8,8 +8,12 @@ from crdts import VersionVector
 from replication.complaints import printable
 from replication.core.message_fields import LOGS_MAX
 
+FIRST_WARNING = 2_048
+"""A node warns at this many logs, and at each start from then on. A stream with one event of each log has about 70 MB
+by then, and grows with the square of the logs."""
+
 WARNING_STEP = 8_192
-"""A node warns when the logs reach a multiple of this, and at each start from then on."""
+"""A node warns again when the logs reach a multiple of this."""
 
 MANY_LOGS = 2_000
 """A replica that has written this many logs warns when it begins another one. Daily starts take five years."""
@@ -33,7 +37,7 @@ class LogCount:
     """Watches the number of logs in one journal."""
 
     def __init__(self) -> None:
-        self._next_count = WARNING_STEP
+        self._next_count = FIRST_WARNING
 
     def watch(self, vector: VersionVector) -> None:
         """Log a warning if the vector has reached the next step, and an error if peers cannot accept it."""
@@ -47,7 +51,8 @@ class LogCount:
         _log.log(
             logging.WARNING if count <= LOGS_MAX else logging.ERROR,
             "this journal holds %d logs, and replication %s beyond %d. Logs cannot be removed. Replica %s has written "
-            "%d of them; a node with a mark_file that survives restarts keeps one log",
+            "%d of them; a node with a mark_file that survives restarts keeps one log. Each event of a replicated "
+            "stream names all logs that have written to that stream, so replace long-lived streams with new ones",
             count,
             "stops" if count <= LOGS_MAX else "has stopped: peers refuse a replica",
             LOGS_MAX,

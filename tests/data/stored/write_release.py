@@ -33,6 +33,7 @@ WRITERS = {
     "write_outbox outbox-1.sql": ["outbox-1.sql"],
     "write_personal tests/data/stored/personal-2.tar.gz": ["personal-2.tar.gz"],
     "write_records": ["records-1.tar.gz"],
+    "write_seals": ["seals-1.db.gz"],
     "write_short_contexts": ["short-contexts-2.tar.gz"],
     "write_trees": ["trees-1.json"],
     "write_typed_values": ["typed-values-1.json"],

@@ -10,6 +10,7 @@ from replication import FileUnavailableError, HandoverError, Node, QuorumTimeout
 from replication.engine.files import messages
 from replication.engine.files.file import id_of
 from replication.engine.files.folder import Draft
+from replication.keys.names import SEALS
 from replication.spaces import Reader
 from tests.integration.files.vans import Job, attached, content, damage, server, stored, van
 from tests.integration.spaces.hubs import PATIENCE, admitted, hub_in
@@ -195,3 +196,14 @@ async def test_a_malformed_message_costs_only_its_connection(tmp_path, caplog, m
         photo = await attached(node, jobs, "a", content(1))
         await node.sync(PATIENCE)
         assert stored(tmp_path / "north.db-files") == {photo.id}
+
+
+async def test_a_keeper_hands_over_its_files_and_seals_its_log(tmp_path, monkeypatch):
+    monkeypatch.setattr("replication.operation.sealing.PATIENCE_SECONDS", PATIENCE)
+    async with server(tmp_path, "north") as (north, _):
+        async with server(tmp_path, "south", north) as (south, jobs):
+            await south.sync(PATIENCE)
+            photo = await attached(south, jobs, "a", content(1))
+            await south.leave(PATIENCE)
+            assert await north.replicator.find(SEALS + south.journal.store.log_id) is not None
+        assert (await north.files.fetch(photo, PATIENCE)).read_bytes() == content(1)

@@ -31,6 +31,7 @@ from tests.integration.nodes.replicas_on_servers import (
     check_one_node_at_a_time,
     check_replicas_of_two_urls_and_a_file,
     check_several_open_journals,
+    check_that_a_leaving_log_is_forgotten,
     check_that_a_removed_replica_refuses_other_processes,
     check_that_waits_cover_other_processes,
     check_two_writers_with_one_replica_id,
@@ -321,6 +322,10 @@ async def test_a_node_keeps_its_log_over_restarts_on_one_host(url: str, tmp_path
 
 async def test_a_removed_replica_refuses_other_processes(url: str) -> None:
     await check_that_a_removed_replica_refuses_other_processes(url)
+
+
+async def test_a_leaving_log_is_forgotten(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    await check_that_a_leaving_log_is_forgotten(url, monkeypatch)
 
 
 async def test_waits_cover_other_processes(url: str) -> None:

@@ -19,6 +19,7 @@ from replication import Node
 from tests.integration.nodes.journal_clerks import clerks
 from tests.integration.nodes.node_processes import ReplicaProcess, converged, replica_processes
 from tests.marks import reboot
+from tests.waiting import until
 
 PATIENCE_SECONDS = 300.0
 """How long anything may take before it counts as stuck."""
@@ -265,3 +266,29 @@ async def check_that_waits_cover_other_processes(url: str) -> None:
         await stream.persist(Written("last"))
         await oslo.leave(PATIENCE_SECONDS)
         assert "last" in await names(berlin)
+
+
+async def check_that_a_leaving_log_is_forgotten(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its deleted key leaves no record, and what another handle of the journal writes during the seal arrives."""
+    async with (
+        Node.open(f"{url}x", replica_id="berlin", listen="127.0.0.1:0") as berlin,
+        Node.open(url, replica_id="oslo", peers=[berlin.address]) as oslo,
+        Journal.open(url) as other,
+    ):
+        await oslo.replicator.update("visits", GCounter, GCounter.increment, replicas=2, timeout=PATIENCE_SECONDS)
+        append = replica_store_of(oslo).append_operations
+
+        async def append_after_the_clerk(changes: Any) -> Any:
+            await other.replicated_event_stream("s", Written, replica_id="clerk").persist(Written("meanwhile"))
+            return await append(changes)
+
+        async def is_forgotten() -> bool:
+            await berlin.replicator.checkpoint()
+            return not await replica_store_of(berlin).states(prefix="visits", limit=1)
+
+        monkeypatch.setattr(oslo.journal.store, "append_operations", append_after_the_clerk)
+        monkeypatch.setattr("replication.operation.sealing.PATIENCE_SECONDS", PATIENCE_SECONDS)
+        await oslo.leave(PATIENCE_SECONDS)
+        assert await names(berlin) == ["meanwhile"]
+        await berlin.replicator.delete("visits")
+        await until(is_forgotten, pause=0.1)

@@ -9,6 +9,7 @@ from calliope import Journal, StorageError
 from crdts import GCounter
 from replication import Node
 from tests.integration.nodes.replicas_on_servers import (
+    check_that_a_leaving_log_is_forgotten,
     check_that_a_removed_replica_refuses_other_processes,
     check_that_waits_cover_other_processes,
 )
@@ -59,6 +60,10 @@ async def test_the_journal_of_a_removed_replica_still_forgets_a_person(tmp_path)
         before = journal.store.vector
         await journal.forget("ana")
         assert journal.store.vector != before
+
+
+async def test_a_leaving_log_is_forgotten(tmp_path, monkeypatch):
+    await check_that_a_leaving_log_is_forgotten(str(tmp_path / "oslo.db"), monkeypatch)
 
 
 async def test_waits_cover_other_processes(tmp_path):

@@ -192,6 +192,10 @@ class NodeCommands:
         await self._keys.checkpoint()
         return bool(self._node.journal.store.floor)
 
+    async def is_stored(self, key: str) -> bool:
+        await self._keys.checkpoint()
+        return bool(await self._node.journal.store.states(prefix=key, limit=1))
+
     async def remove(self, replica_id: str) -> None:
         await self._node.remove(replica_id)
 

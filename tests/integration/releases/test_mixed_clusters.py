@@ -124,6 +124,26 @@ def test_a_newcomer_gets_a_snapshot_and_members_leave_and_are_removed(releases, 
     ledger.settle(berlin)
 
 
+def test_an_old_member_follows_when_a_sealed_log_is_forgotten(old, new, site, ledger):
+    berlin = site.node("berlin").start(old)
+    lisbon, oslo = [site.node(name, peers=[berlin]).start(new) for name in ("lisbon", "oslo")]
+    for key in ("before", "after"):
+        ledger.add(oslo, key, "milk", replicas=3)
+    lisbon.stop()  # so Oslo cannot forget the key itself
+    ledger.delete(oslo, "before")
+    oslo.do("leave")
+    oslo.stop()
+    lisbon.start(new)
+    ledger.delete(lisbon, "after")
+
+    def check():
+        assert not any([replica.do("is_stored", key) for replica in (berlin, lisbon) for key in ("before", "after")])  # noqa: C419 - both need the checkpoint
+
+    eventually(check)
+    ledger.add(berlin, "before", "tea", replicas="all")
+    ledger.settle(berlin, lisbon)
+
+
 def test_a_cluster_is_upgraded_node_by_node(old, new, site, ledger):
     site.expected_warnings.append(UNCHECKED)  # it reads at a majority right after a start
     berlin = site.node("berlin").start(old)

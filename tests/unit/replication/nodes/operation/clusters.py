@@ -78,6 +78,12 @@ async def elements(node: Node) -> set[str]:
     return set((await node.replicator.get("set", ORSet)).value)
 
 
+async def stored_keys(node: Node, prefix: str) -> list[str]:
+    """Return the keys that have a stored state, also deleted and hidden ones."""
+    await node.replicator.checkpoint()
+    return [state.key for state in await node.journal.store.states(prefix=prefix, limit=1_000)]
+
+
 async def removed(node: Node) -> set[str]:
     return {member.replica_id for member in await node.members() if member.state == "removed"}
 

@@ -141,6 +141,7 @@ def test_an_old_member_follows_when_a_sealed_log_is_forgotten(old, new, site, le
 
     eventually(check)
     ledger.add(berlin, "before", "tea", replicas="all")
+    ledger.write(berlin, lisbon)
     ledger.settle(berlin, lisbon)
 
 

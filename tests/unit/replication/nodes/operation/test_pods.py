@@ -92,3 +92,16 @@ async def test_the_recipe_of_the_manual_removes_the_dead_pods_that_no_node_remov
             tasks.start_soon(recipe["remove_deleted_pods"], node, pod_names)
     assert await removed(a) == {"b", "c"}
     await add(a, "accepted", "majority")
+
+
+@in_virtual_time
+async def test_a_logout_by_expiry_also_ends_a_concurrent_update(cluster):
+    a, b = await cluster.form("ab")
+    await a.replicator.expire("set", 3600)
+    await a.wait_until_held(2)
+    cluster.part("a", "b")
+    await a.replicator.expire("set", 0)
+    await add(b, "concurrent")
+    cluster.network.heal()
+    await b.sync()
+    assert await elements(a) == await elements(b) == set()

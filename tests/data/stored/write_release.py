@@ -26,6 +26,7 @@ WRITERS = {
     "write_backlog": ["backlog-1.json"],
     "write_backup": ["backup-1.tar.gz"],
     "write_bookmarks": ["bookmarks-1.db.gz"],
+    "write_differences": ["differences-1.json"],
     "write_documents 1": ["documents-1.db.gz", "node-documents-1.db.gz"],
     "write_files": ["files-1.tar.gz"],
     "write_hub_backup": ["hub-backup-1.tar.gz"],

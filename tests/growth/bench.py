@@ -2,7 +2,8 @@
 
 * calls: calls of Python functions and of built-in ones, in all threads;
 * steps: steps of SQLite's virtual machine, in all connections;
-* bytes: memory that Python has allocated.
+* bytes: memory that Python has allocated;
+* sent: bytes that the nodes have sent.
 
 Work inside one built-in call, such as the copy of a dictionary, counts as one call. `benchmarks/` shows that.
 """
@@ -24,7 +25,7 @@ import apsw
 from calliope import Journal
 from replication import Node
 
-FLOORS = {"calls": 100, "steps": 1_000, "bytes": 20_000}
+FLOORS = {"calls": 100, "steps": 1_000, "bytes": 20_000, "sent": 200}
 """Smaller figures count as these, so that a ratio of two trifles fails no row."""
 
 IDLE_SCALE = 100
@@ -115,6 +116,14 @@ class Bench:
         finally:
             tracemalloc.stop()
         self.costs[name] = Cost({"bytes": max(peak if is_peak else left, FLOORS["bytes"]) / count})
+
+    @contextmanager
+    def traffic(self, name, count=1):
+        """Add the bytes that nodes send to the cost of the `count` operations that a block measures."""
+        before = sum(node.sent_bytes for node in self._nodes)
+        yield
+        sent = sum(node.sent_bytes for node in self._nodes) - before
+        self.costs[name].counts["sent"] = max(sent / count, FLOORS["sent"])
 
     async def each(self, name, call, count=REPEATS):
         """Measure calls one after the other, with what they cause in other tasks. A first call warms the caches."""

@@ -9,7 +9,7 @@ from functools import partial
 
 from crdts import LWWMap, ORMap
 from replication import VersionToken
-from tests.growth import bystanders, clusters, crowds, memory, stored, values, viewers
+from tests.growth import age, bystanders, clusters, crowds, memory, stored, values, viewers
 from tests.growth.parts import Added, Rare, drain
 from tests.growth.rows import LINEAR, Row
 
@@ -90,4 +90,6 @@ ROWS = [
     Row("cluster/ended logs", clusters.ended_logs, None, (300, 3_000), {"sync": LINEAR}),  # tolerated, not needed
     Row("cluster/absent member", clusters.absent_member, None, (300, 3_000), {"idle second": LINEAR}),  # the same
     Row("cluster/backlog", clusters.backlog, None, (300, 3_000)),
+    Row("age/former members", age.former_members, (3, 900), (3, 10_000)),
+    Row("age/former writers", age.former_writers, (3, 300), (3, 3_000)),
 ]

@@ -41,13 +41,15 @@ class Wait(NamedTuple):
     log_id: str
     number: int
     needed: int
+    is_majority: bool
 
 
 class Asked(NamedTuple):
-    """A user waits for everything that enough replicas held at a certain time."""
+    """A user waits for everything that enough replicas held at a certain time. It must include `promised`."""
 
     needed: int
     held: dict[str, VersionVector]
+    promised: VersionVector
 
 
 @dataclass(slots=True)

@@ -34,3 +34,10 @@ class Agreement(Protocol):
             QuorumTimeoutError: too few replicas answered in time, or their entries did not arrive in time.
         """
         ...
+
+    async def call_roll(self, timeout: float, *, is_read: bool) -> None:
+        """After members have changed, wait until a majority that was just reached overlaps those of other replicas.
+
+        This returns before the timeout in any case. Call it last, so that it takes no time from a wait that can fail.
+        """
+        ...

@@ -5,7 +5,8 @@
 * Exactly once: a journal receives each number of a log once, without gaps, except for entries in a snapshot.
 * Durability: a replica only reports or sends what is durable, and a crash loses nothing durable.
 * Quorums: every replica that is counted really held the entry. After a read at a quorum, the replica holds everything
-  that enough replicas held when the read started.
+  that enough replicas held when the read started. A read at a majority contains each earlier write at a majority, also
+  while connected members join and leave.
 * Stability: no entry arrives whose writer did not know everything that was reported as stable. This is not
   promised for an entry that its writer has lost by a restore: the only member that holds it may not have reported it
   yet. Nodes stay equal even if the stable version is too high.

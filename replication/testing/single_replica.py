@@ -31,6 +31,9 @@ class SingleReplica:
         """Return if one replica is enough; see `Agreement.caught_up`."""
         self._check(replicas)
 
+    async def call_roll(self, timeout: float, *, is_read: bool) -> None:
+        """Return at once, because the members never change."""
+
     def _check(self, replicas: Replicas) -> None:
         if checked_replicas(replicas) not in (1, "majority", "all"):
             raise QuorumTimeoutError(int(replicas), [replica_of(self._store.log_id)])

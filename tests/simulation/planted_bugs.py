@@ -201,7 +201,7 @@ class ForgetsToApply(Disk):
 # Order ----------------------------------------------------------------------------------------------------------------
 
 
-@plant("an entry relayed before its past", "causal delivery")
+@plant("an entry relayed before its past", "causal delivery", first_seed=3)
 class PassesOverTheMiddle(ReplicaCore):
     """Leaves entries to nearer peers even when they precede an entry that it sends itself."""
 
@@ -395,7 +395,7 @@ class HidesWhatStatesContain(ReplicaCore):
         return super().receive(now, peer, message)
 
 
-@plant("a fence ignored", "fences", first_seed=100)
+@plant("a fence ignored", "fences", first_seed=38)
 class IgnoresFences(ReplicaCore):
     """Accepts any entry of a removed replica that another peer relays."""
 

@@ -124,6 +124,11 @@ class NewestTimes:
         Raises:
             QuorumTimeoutError: too few members answered in time.
         """
+        until = self._clock.now() + timeout
+        await self._share_question(timeout)
+        await self._agreement.call_roll(until - self._clock.now(), is_read=True)
+
+    async def _share_question(self, timeout: float) -> None:
         until, earlier = self._clock.now() + timeout, self._asked
         with anyio.move_on_after(timeout / 2):  # then this call asks, so that its error names the missing members
             while self._asking is not None and self._answered <= earlier:

@@ -198,6 +198,14 @@ class Wrapped(Palette):
         return Shown(frozenset(self._store))
 
 
+class FirstFew(Palette):
+    LIMIT = 100
+
+    @property
+    def value(self):
+        return sorted(self._store)[: self.LIMIT]
+
+
 # Faulty types
 
 

@@ -153,6 +153,12 @@ def test_a_second_process_accepts_an_equal_value_that_prints_differently():
 
 
 @pytest.mark.slow
+def test_a_limit_that_the_test_has_lowered_is_no_dependence_on_hashes(monkeypatch):
+    monkeypatch.setattr(own.FirstFew, "LIMIT", 1)
+    second_process.check_in_second_process(own.FirstFew, [*samples(own.FirstFew)])
+
+
+@pytest.mark.slow
 def test_a_second_process_finds_a_module_that_was_imported_from_its_file(tmp_path, monkeypatch):
     """`pytest --import-mode=importlib` imports test modules in this way."""
     path = tmp_path / "test_type.py"

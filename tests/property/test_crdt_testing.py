@@ -1,7 +1,12 @@
 """The test kit itself: its steps, its reports, and that its random walks find each broken promise."""
 
+from dataclasses import field, make_dataclass
 from math import nan
+from types import SimpleNamespace
 
+import attrs
+import msgspec
+import pydantic
 import pytest
 from hypothesis import strategies as st
 
@@ -38,6 +43,35 @@ def test_values_that_are_equal_in_python_but_print_differently_are_different():
 def test_values_that_look_the_same_to_a_user_print_the_same():
     assert rendered({"a", "b"}) == rendered(frozenset({"b", "a"})) == "{'a', 'b'}"
     assert rendered({"a": {1}, "b": [nan]}) == rendered({"b": [nan], "a": {1}}) == "{'a': {1}, 'b': [nan]}"
+
+
+@pytest.mark.parametrize(
+    "model",
+    [
+        make_dataclass("Plain", ["part"]),
+        make_dataclass("Slotted", ["part"], slots=True),
+        attrs.make_class("Attrs", ["part"], slots=True),
+        msgspec.defstruct("Struct", ["part"]),
+        pydantic.create_model("Pydantic", part=(object, ...)),
+        SimpleNamespace,
+    ],
+)
+def test_the_order_of_a_set_or_dict_inside_a_model_does_not_count(model):
+    def text(part):
+        return rendered(model(part=[model(part=part)]))
+
+    assert text(frozenset([0, 8])) == text(frozenset([8, 0]))
+    assert text({"a": 1, "b": 2}) == text({"b": 2, "a": 1})
+    assert text((0, 8)) != text((8, 0))
+    assert text({1}) != text({True})
+
+
+def test_a_hidden_field_does_not_count_and_a_cycle_ends():
+    model = make_dataclass("Model", ["part", ("cache", object, field(repr=False))])
+    assert rendered(model({1}, {2})) == rendered(model({1}, {3}))
+    cycle = model([], None)
+    cycle.part.append(cycle)
+    assert rendered(cycle) == "Model(part=[...])"
 
 
 def test_a_command_prints_readably():

@@ -1,4 +1,4 @@
-"""The CPU time of `check_application` with its defaults, for a box office with records, an aggregate and timers."""
+"""The CPU time of a strict `check_application`, for a box office with records, an aggregate and timers."""
 
 import time
 from contextlib import asynccontextmanager
@@ -64,18 +64,36 @@ async def _sell(till, seat):
     await till.timers.set(str(seat), after=timedelta(hours=1))
 
 
-async def _invariant(till, sales):
+async def _add_show(till):
+    await till.shows.insert(Show())
+
+
+async def _list_shows(till):
+    return len(await till.shows.find())
+
+
+async def _list_seats(till):
+    return (await till.halls.load("hall")).state
+
+
+async def _remind(till, seat):
+    await till.timers.set(str(seat), after=timedelta(hours=2))
+
+
+async def _invariant(till, calls):
     seats = (await till.halls.load("hall")).state
     assert len(set(seats)) == len(seats), "a seat is sold twice"
     assert sorted(till.view.view) == sorted(seats)
-    assert (await till.shows.get("show")).sold == len(sales)
+    sales = [call for call in calls if call.action == "_sell"]
+    assert sum(not call.is_interrupted for call in sales) <= (await till.shows.get("show")).sold <= len(sales)
 
 
-def _check(policy, stories: int, steps: int = 24) -> None:
-    actions = {_sell: {"seat": st.integers(0, 5)}}
+def _check(policy, stories: int, steps: int | None = None) -> None:
+    seat = {"seat": st.integers(0, 5)}
+    actions = {_sell: seat, _remind: seat, _add_show: {}, _list_shows: {}, _list_seats: {}}
     open_till = partial(_open_till, policy)
     check_application(
-        open_till, actions, _invariant, prepare=_create_show, max_examples=stories, max_steps=steps, seed=1
+        open_till, actions, _invariant, prepare=_create_show, strict=True, max_examples=stories, max_steps=steps, seed=1
     )
 
 
@@ -86,14 +104,14 @@ def passing(setting: Setting) -> Table:
         return time.process_time() - began
 
     title = f"Checking a correct application: {setting.count(20)} stories on three nodes"
-    return compare(setting, title, CPU_SECONDS, [Contender("check_application", measure, bound=10)])
+    return compare(setting, title, CPU_SECONDS, [Contender("check_application", measure, bound=20)])
 
 
 def failing(setting: Setting) -> Table:
     def measure() -> float:
         began = time.process_time()
         try:
-            _check(all_stand, 20, setting.count(24, least=6))
+            _check(all_stand, 20, setting.count(88, least=24))
         except AssertionError as story:
             if "a seat is sold twice" in str(story):
                 return time.process_time() - began
@@ -101,7 +119,7 @@ def failing(setting: Setting) -> Table:
         raise RuntimeError("the check has missed the seat that is sold twice")
 
     title = "Finding a seat that is sold twice, and shortening its story"
-    return compare(setting, title, CPU_SECONDS, [Contender("check_application", measure, bound=10)])
+    return compare(setting, title, CPU_SECONDS, [Contender("check_application", measure, bound=20)])
 
 
 BENCHMARKS = (passing, failing)

@@ -26,8 +26,8 @@ from replication import node as node_module
 from replication.connections.links import Links
 from replication.core.quorums.recovery import RECOVERING
 from replication.core.replica import ReplicaCore
-from replication.testing.application.machine import copy_of
 from replication.testing.application.replacements import either
+from replication.testing.application.store import copy_of
 from replication.testing.application.virtual_loop import VirtualLoop
 from replication.transports.memory import MemoryNetwork, MemoryTransport
 

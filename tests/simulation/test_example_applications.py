@@ -1,4 +1,4 @@
-"""The offline examples keep their promises under partitions, wrong clocks, restarts and crashes inside an action."""
+"""The offline examples keep their promises under partitions, wrong clocks, crashes and calls that overlap."""
 
 from collections import Counter
 from contextlib import asynccontextmanager
@@ -17,9 +17,9 @@ from examples.point_of_sale.books import keep_books
 from examples.point_of_sale.shop import CATALOGUE, Shop
 from replication.records import Records
 from replication.testing import Call, check_application
-from tests.scale import scaled
+from tests.scale import FULL, scaled
 
-STORIES = 4
+STORIES = 4 if FULL else 2
 
 
 def of(action: str, calls: list[Call]) -> tuple[list[Call], list[Call]]:
@@ -151,4 +151,4 @@ def check_auction(**options) -> None:
 @pytest.mark.parametrize("seed", range(scaled(10)))
 @pytest.mark.parametrize("check", [check_inspections, check_point_of_sale, check_auction])
 def test_an_example_keeps_its_promises(check, seed):
-    check(seed=seed, interrupts=True, max_examples=STORIES)
+    check(seed=seed, strict=True, max_examples=STORIES)

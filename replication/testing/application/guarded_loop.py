@@ -1,17 +1,18 @@
 """`GuardedLoop`: the loop of one story. It ends the story at the first failure, also if the application goes on.
 
 An application can catch any error, and ignore a cancellation. So a failure is not raised in its tasks. The loop
-notes it, and stops before its next turn. A story can hang in three ways:
+notes it, and stops before its next turn. A story can hang in four ways:
 
 * It waits for something that never comes. Virtual time then reaches the deadline of the step.
 * It polls without a pause. Such turns cost virtual time, so it reaches the deadline too.
+* It writes without a pause. `endless.py` ends that.
 * It blocks the thread. Only a signal in real time can end that.
 """
 
 import signal
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from math import inf
 from typing import Any, NoReturn
@@ -41,14 +42,12 @@ class GuardedLoop(WallClockLoop):
     Attributes:
         failure: the first failure, or None.
         has_blocked: whether a call blocked the thread. Repeating such a story is very slow.
-        on_turn: called before each turn.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.failure: BaseException | None = None
         self.has_blocked = False
-        self.on_turn: Callable[[], None] | None = None
         self._is_ending = False
         self._activity, self._deadline = "", inf
         self._busy_turns = 0
@@ -57,6 +56,11 @@ class GuardedLoop(WallClockLoop):
     def expect(self, activity: str) -> None:
         """Give an activity `STEP_SECONDS_MAX` from now on. The text names it in the failure."""
         self._activity, self._deadline, self._busy_turns = activity, self.now + STEP_SECONDS_MAX, 0
+
+    def note_progress(self) -> None:
+        """Note that the turns so far were work, and no polling."""
+        if not self._is_ending:  # then only the deadline ends a task that keeps writing
+            self._busy_turns = 0
 
     def fail(self, error: BaseException) -> None:
         """End the story before the next turn. Only the first failure counts, and none after `begin_cleanup`."""
@@ -67,7 +71,7 @@ class GuardedLoop(WallClockLoop):
 
     def begin_cleanup(self) -> None:
         """Let the loop run again despite a failure, for one more step."""
-        self._is_ending, self.on_turn = True, None
+        self._is_ending = True
         self.expect("the cleanup")
 
     def begin_turn(self, idle_seconds: float | None) -> None:
@@ -84,8 +88,6 @@ class GuardedLoop(WallClockLoop):
                 " it cannot reach, or for a real thread, process or socket, which virtual time does not wait for"
             )
         super().begin_turn(idle_seconds)
-        if self.on_turn is not None:
-            self.on_turn()
 
     @contextmanager
     def watching_for_blocks(self) -> Iterator[None]:

@@ -12,7 +12,7 @@ from calliope.flow import Source
 from calliope.journal import Journal
 from calliope.streams.event_stream import EventStream
 from calliope.synchronous.iteration import SourceIterator
-from calliope.synchronous.opening import Opened, Opening, with_open_view
+from calliope.synchronous.opening import Opened, Opening
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -23,9 +23,9 @@ Event = TypeVar("Event")
 
 
 class Attached(Generic[T]):
-    """An asynchronous object that belongs to a journal. Each process makes its own when it first needs it.
+    """An asynchronous object that belongs to a journal. It is made at its first use in each process.
 
-    Get one with `SyncJournal.attach`.
+    Get one with `SyncJournal.attach`. A journal that is opened again gets a new object.
     """
 
     def __init__(self, opening: Opening, make: Callable[[Journal], T]) -> None:
@@ -50,10 +50,19 @@ class Attached(Generic[T]):
         async def make() -> T:  # in the loop, so that two threads get one object
             async with self._making.setdefault(opened.journal, anyio.Lock()):
                 if opened.journal not in self._made:
-                    self._made[opened.journal] = await with_open_view(self._make(opened.journal), opened.views)
+                    self._drop_closed()
+                    self._made[opened.journal] = await opened.views.open_for(self._make(opened.journal))
             return self._made[opened.journal]
 
-        return self._made[opened.journal] if opened.journal in self._made else opened.bridge.call(make)
+        made = self._made.get(opened.journal)
+        return opened.bridge.call(make) if made is None else made
+
+    def _drop_closed(self) -> None:
+        """Let go of closed journals. A test suite would otherwise keep the events of all its tests in memory."""
+        for journal in [*self._making]:
+            if not self._opening.holds(journal):
+                self._made.pop(journal, None)
+                self._making.pop(journal, None)
 
 
 def waiting(method: Callable[Concatenate[T, P], Awaitable[R]]) -> Callable[Concatenate[Attached[T], P], R]:

@@ -1,17 +1,20 @@
 """`SyncJournal` has the calls of a journal without `await`, from any thread."""
 
+import gc
 import logging
 import os
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import anyio
 import pytest
 
 from calliope import ExpectedVersionError, Journal, JournalClosedError, JournalFormatError, with_metadata
-from calliope.domain import Decider, InMemory, Projection
+from calliope.domain import Decider, InMemory, Projection, SqlView
 from calliope.runtime.background_tasks import owned
-from calliope.synchronous import SyncJournal
+from calliope.synchronous import SyncJournal, opening
 from tests.unit.calliope.orders import Paid
 
 TILL = Decider(0, lambda amount, total: Paid(amount), lambda total, event: total + event.amount)
@@ -133,3 +136,44 @@ def test_a_failure_in_the_background_is_logged_at_once_and_raised_at_the_end(jou
 def test_a_worker_raises_a_failure_at_once(journal):
     with pytest.raises(KeyError, match="broken"):
         journal.run_until_stopped(Failing)
+
+
+def test_a_block_opens_a_closed_journal_again_and_a_plain_call_does_not():
+    journal = SyncJournal.open("memory://")
+    tills, totals, journals = journal.repository(TILL, Paid), [], []
+    tills.execute("1", 100)
+    for _ in range(3):
+        with journal:
+            totals.append(tills.execute("1", 5).state)
+            journals.append(weakref.ref(journal._opening.opened().journal))
+        with pytest.raises(JournalClosedError):
+            tills.execute("1", 5)
+    assert totals == [105, 5, 5]  # entering an open journal keeps it
+    gc.collect()
+    assert journals[0]() is None
+
+
+def test_a_journal_that_cannot_be_opened_again_stays_closed(tmp_path):
+    journal = SyncJournal.open(tmp_path / "a.db")
+    journal.close()
+    (tmp_path / "a.db").write_text("no journal" * 100)
+    with pytest.raises(JournalFormatError), journal:
+        pass
+    with pytest.raises(JournalClosedError):
+        journal.head()
+
+
+@pytest.mark.parametrize(("names", "warning_count"), [("aaa", 1), ("abc", 0)])
+def test_many_views_of_one_projection_get_one_warning_and_stay_open(
+    journal, tmp_path, monkeypatch, caplog, names, warning_count
+):
+    def make(name, opened):
+        views.append(SqlView(tmp_path / f"{name}.db", "CREATE TABLE IF NOT EXISTS sale (product TEXT)"))
+        return Projection(name, opened, views[-1])
+
+    views = []
+    monkeypatch.setattr(opening, "MANY_VIEWS", 2)
+    for name in names:
+        journal.projection(partial(make, name)).fetch("SELECT 1")
+    assert caplog.text.count("keep the handle") == warning_count
+    assert all(view.is_open for view in views)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from calliope.domain.rejection import Rejection
+from crdts.conversions import shown_non_text
 
 __all__ = ["Specification", "Verdict", "specification"]
 
@@ -100,7 +101,7 @@ def specification(
         raise TypeError(f"predicate must be callable, not {predicate!r}")
     for name, text in (("reason", reason), ("opposite", "" if opposite is None else opposite)):
         if not isinstance(text, str) and not callable(text):
-            raise TypeError(f"{name} must be a str or a function that returns one, not {text!r}")
+            raise TypeError(f"{name} must be a str or a function that returns one, not {shown_non_text(text)}")
 
     def judge(candidate: Candidate) -> Verdict:
         if not predicate(candidate):

@@ -6,5 +6,7 @@
     curl -d product=tea localhost:8000/orders
     curl localhost:8000/sales
 
-The files `django_shop.db` and `django_shop_journal.db` are created in the current folder.
+The files `django_shop.db` and `django_shop_journal.db` are created in the current folder. The tests use neither:
+
+    python -m examples.django_shop test examples.django_shop
 """

@@ -1,9 +1,12 @@
-"""The events of the shop, and its outbox."""
+"""The events of the shop, its outbox and its journal."""
 
 from dataclasses import dataclass
 
+from django.conf import settings
+
 from calliope import event
 from calliope.domain import Outbox
+from calliope.synchronous import SyncJournal
 
 
 @event("django-shop.order-placed")
@@ -15,3 +18,4 @@ class OrderPlaced:
 
 
 outbox = Outbox(OrderPlaced, strict_order=True)
+journal = SyncJournal.open(settings.JOURNAL)  # a process opens it at its first call

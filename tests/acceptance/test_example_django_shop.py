@@ -58,3 +58,16 @@ async def test_committed_orders_reach_the_model_and_the_worker_stops_cleanly(tmp
     async with Journal.open(tmp_path / "django_shop_journal.db") as journal:
         assert len(await journal.streams("order-").run_collect()) == 13
         assert await JournalOffsets(journal).load_offset("sales") == await journal.head() == 13
+
+
+def test_its_own_tests_pass_and_create_no_journal(tmp_path):
+    command = [sys.executable, "-m", "examples.django_shop", "test", "examples.django_shop"]
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=120)
+    assert (done.returncode, "Ran 2 tests" in done.stderr) == (0, True), done.stderr
+    assert not list(tmp_path.glob("*journal*"))
+
+
+def test_the_manual_shows_its_tests():
+    shown = (ROOT / "docs/programs/django.md").read_text(encoding="utf-8").split("class Orders")[1].split("```")[0]
+    assert shown in (ROOT / "examples/django_shop/tests.py").read_text(encoding="utf-8")

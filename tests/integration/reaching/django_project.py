@@ -2,7 +2,6 @@
 
 import asyncio
 import sys
-import threading
 import unittest
 
 if sys.argv[1] == "psycopg2":
@@ -38,13 +37,11 @@ with transaction.atomic():
     OUTBOX.add(connection, "örders", Placed(7))
 
 sold = Table("sold", MetaData(), Column("details", JSONB))
-used = {}
 
 
 @in_thread
 def execute(statement: str) -> None:
     connection.cursor().execute(statement)
-    used[threading.current_thread()] = connection.connection
 
 
 async def main() -> None:
@@ -66,6 +63,16 @@ async def main() -> None:
     await execute("DELETE FROM orders.sold")  # on a new connection
 
 
+async def leave_no_connection() -> None:
+    @in_thread
+    def use_new_connection() -> object:
+        connection.close()  # a connection keeps the age limit with which it was opened
+        connection.cursor().execute("SELECT 1")
+        return connection.connection
+
+    assert (await use_new_connection()).closed  # although its thread lives on
+
+
 async def relay() -> None:
     async with Journal.open("memory://") as journal:
         await OUTBOX.relay(journal, connection).catch_up()
@@ -84,9 +91,8 @@ class Orders(TestCase):
 
 
 asyncio.run(main())
-for thread, its_connection in used.items():
-    thread.join()
-    assert its_connection.closed
+connection.settings_dict["CONN_MAX_AGE"] = 0  # as the manual advises for tests
+asyncio.run(leave_no_connection())
 assert unittest.main(argv=["test"], exit=False).result.wasSuccessful()
 if driver == "psycopg2":
     for options in ({"url": "postgresql:///shop"}, {"url": "memory://", "keys": "postgresql:///shop"}):

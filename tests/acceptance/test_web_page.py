@@ -225,6 +225,8 @@ def test_the_overview_shows_what_runs_and_what_is_stuck(page, program, monkeypat
     for _ in range(6):
         post(page, program, "/streams/new/events", type="<b>Joined</b>", data={})
     expect(page.locator(".ranking li").first).to_have_text("<b>Joined</b>6")
+    monkeypatch.setattr("calliope.stores.faults.Faults.has", lambda _, kind: kind == "full")
+    expect(page.get_by_text("Storage fault: the disk was full")).to_be_visible()
     monkeypatch.setattr(Node, "forks", ["log till~1 has forked"])
     expect(page.get_by_text("log till~1 has forked")).to_be_visible()
     monkeypatch.setattr(Node, "duplicate_ids", ["berlin"])

@@ -78,6 +78,7 @@ function draw() {
         </nav>
         ${page.about ? identity(page.about) : nothing}</header>
       <main>${page.problem ? warning(page.problem) : nothing}<div class="outcome" role="status" tabindex="-1">${page.outcome}</div>
+        ${page.about?.fault ? warning(`Storage fault: ${page.about.fault}.`) : nothing}
         ${page.about?.forks.map(warning)}
         ${page.about?.duplicate_ids.map(duplicateNotice)}
         ${view === "followers" || !page.parked ? nothing : notice()}
@@ -116,14 +117,14 @@ function tokenForm() {
 async function show({ onlyIfChanged = false } = {}) {
   const number = ++lastLoad, address = location.hash, isNew = address !== loaded.address;
   let view = isNew || needsToken ? nothing : page.view, head = null, failure = null, here = place();
-  const wasReading = page.isReading;
+  const wasReading = page.isReading, fault = page.about?.fault;
   page.isReading = false;
   loading++;
   try {
     page.about = await ask("/ui/data/about");
     here = place(); // the first view depends on the rights
     const isSame = !isNew && !wasReading && page.about.head === loaded.head && !CHANGE_WITHOUT_EVENTS.includes(here.view);
-    if (onlyIfChanged && isSame) {
+    if (onlyIfChanged && isSame && page.about.fault === fault) { // a full disk adds no event
       if (page.failedErasures || page.hasErasingViews) await countProblems(); // an erasure fails or ends without an event
       return;
     }

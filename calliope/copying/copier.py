@@ -1,6 +1,7 @@
 """`copy_journal`: copy a whole journal into another one."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 from calliope.copying.comparing import checked_copy
 from calliope.copying.copied_snapshots import SnapshotCopier
@@ -11,7 +12,7 @@ from calliope.copying.renumbered import RenumberedCopy
 from calliope.copying.requests import requests_of
 from calliope.copying.summary import CopyProgress, CopySummary
 from calliope.copying.walking import Walk
-from calliope.errors import ExpectedVersionError
+from calliope.errors import CorruptJournalError, ExpectedVersionError
 from calliope.journal import Journal
 from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.reader import WholeReader
@@ -48,6 +49,9 @@ async def copy_journal(
 
     If the source was opened with its archive, the copy contains the archived events too. Other removed events count as
     removed in the copy. The source must not remove events from the start of the first copy to the end of the last.
+
+    If the target is a restored backup of a damaged source, the copy continues after the target's end. A warning says
+    which older events it could not compare. Pass `verify=False`, or the final comparison raises `CorruptJournalError`.
 
     Args:
         source: the journal to copy; other writers may use it.
@@ -118,10 +122,13 @@ class Copier:
         snapshots = SnapshotCopier(self._source, self._target, of_streams_only=of_streams_only, verify=verify)
         if earlier and isinstance(self._way, ExactCopy):
             await snapshots.drop_outdated(earlier[0].timestamp)
-        await snapshots.run(lambda count: self._tell(CopyProgress("snapshots", count, 0)))
+        with self._explaining_damage("not all snapshots and offsets were copied"):
+            await snapshots.run(lambda count: self._tell(CopyProgress("snapshots", count, 0)))
         await self._copy_events()  # the events that the copied snapshots may include
         await self._check_no_removal()
         await self._way.finish()
+        with self._explaining_damage("the comparison of both journals could not be finished"):
+            checksum = await self._compare() if verify else None
         return CopySummary(
             added=self._place.events - known,
             known=known,
@@ -129,8 +136,17 @@ class Copier:
             snapshots_left_out=snapshots.left_out,
             same_positions=self._place.same_positions,
             through=self._through,
-            checksum=await self._compare() if verify else None,
+            checksum=checksum,
         )
+
+    @contextmanager
+    def _explaining_damage(self, consequence: str) -> Iterator[None]:
+        """Add to an error about damage that the events are across, since the operator would take them for lost."""
+        try:
+            yield
+        except CorruptJournalError as error:
+            error.args = (f"{error}. All {self._place.events:,} events were copied, but {consequence}",)
+            raise
 
     async def _copy_events(self) -> None:
         self._through = await head_of(self._source)

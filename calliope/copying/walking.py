@@ -32,12 +32,16 @@ class Walk:
         scope: the records to read.
         after: start after this position.
         through: the last position to read.
+        limit: how many records to read at once; by default `PAGE_RECORDS`.
 
     Attributes:
         after: everything up to this position was read.
     """
 
-    def __init__(self, store: EventStore, scope: Scope, after: int, through: int = POSITION_MAX) -> None:
+    def __init__(
+        self, store: EventStore, scope: Scope, after: int, through: int = POSITION_MAX, limit: int | None = None
+    ) -> None:
+        self._limit = limit or PAGE_RECORDS
         self.after = after
         self._store = store
         self._scope = scope
@@ -46,7 +50,7 @@ class Walk:
     async def next_page(self) -> list[StoredRecord]:
         """Return the next records, or an empty list at the end."""
         while self.after < self._through:
-            page = await self._store.read_all(self._scope.selection, after=self.after, limit=PAGE_RECORDS)
+            page = await self._store.read_all(self._scope.selection, after=self.after, limit=self._limit)
             records = self._scope.adapted([each for each in page.records if each.position <= self._through])
             self.after = max(self.after, page.through)
             if records or page.complete:

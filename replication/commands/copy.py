@@ -57,6 +57,9 @@ def copy(
 
     At the end both journals are read and compared. Differences are listed, and the exit code is 1.
 
+    If FROM is damaged and TO is its restored backup, pass --no-verify. The copy adds the events since the backup, and
+    says which older ones it could not compare.
+
     The journal of a replica is refused. Instead, start a node with its own replica id on TO, which then receives the
     replicated streams and keys. Afterwards --plain-only copies the other streams.
     """

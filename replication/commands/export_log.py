@@ -1,6 +1,7 @@
 """`calliope export`: writes the events of a journal, or a collection, as JSON lines, msgpack, CSV or TSV."""
 
 import os
+import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -29,6 +30,7 @@ from replication.commands.journals import (
     checked_arguments,
     chosen,
     existing,
+    is_sqlite_file,
     journal_option,
     skip_removed_option,
 )
@@ -175,14 +177,20 @@ def _form_of(output: str | None) -> str:
 
 
 def _check_output(output: str | None, *journals: str | None) -> None:
-    """Raise a `ValueError` if the output would replace a file of a journal that the command reads."""
-    if output is None:
+    """Raise a `ValueError` if the output would replace a file of any journal, or of another SQLite database."""
+    if output is None or output == "-":
         return
     paths = [path.resolve() for url in journals if url is not None and (path := path_of(url)) is not None]
     target = Path(output).resolve()
     for file in [Path(f"{path}{suffix}") for path in paths for suffix in ("", "-wal", "-shm", "-mark")]:
         if file == target or (file.exists() and target.exists() and file.samefile(target)):
             raise ValueError(f"{output!r} is a file of the journal; nothing was written; name another output file")
+    database = re.sub(r"-(wal|shm|mark)$", "", str(target))
+    # A journal whose first page is damaged still has its mark, and may have the only copy of some events.
+    if is_sqlite_file(str(target)) or is_sqlite_file(database) or os.path.exists(f"{database}-mark"):
+        raise ValueError(
+            f"{output!r} is a file of a journal or of another database; nothing was written; name another output file"
+        )
 
 
 async def _export(

@@ -104,10 +104,14 @@ def checked_arguments() -> Iterator[None]:
 
 def check_is_no_file(address: str, advice: str = "Name a journal with --journal") -> None:
     """Raise `ValueError` if an address is a path, or names a SQLite file. Other files may be named after hosts."""
-    is_file = address.startswith(("/", "./", "../", "~", "sqlite:/", "file:/"))
-    with suppress(OSError, ValueError):
-        if Path(address).is_file():
-            with Path(address).open("rb") as file:
-                is_file |= file.read(15) == b"SQLite format 3"
-    if is_file:
+    if address.startswith(("/", "./", "../", "~", "sqlite:/", "file:/")) or is_sqlite_file(address):
         raise ValueError(f"{address!r:.100} is a file, but a network address is expected. {advice}")
+
+
+def is_sqlite_file(path: str) -> bool:
+    """Return whether a path names a SQLite database. This process must not have it open: it would lose its locks."""
+    with suppress(OSError, ValueError):
+        if Path(path).is_file():
+            with Path(path).open("rb") as file:
+                return file.read(15) == b"SQLite format 3"
+    return False

@@ -1,5 +1,6 @@
 """`calliope verify`: checks whether a journal is intact."""
 
+import os
 import sys
 from pathlib import Path
 
@@ -7,7 +8,7 @@ import anyio
 import click
 
 from calliope.copying import CopyRefusedError
-from calliope.copying.manifest import JOURNAL, MANIFEST, read_manifest
+from calliope.copying.manifest import ARCHIVE, JOURNAL, MANIFEST, read_manifest
 from calliope.copying.record_files import folders_of
 from calliope.errors import JournalBusyError
 from calliope.journal import Journal
@@ -30,7 +31,7 @@ SHOWN_MAX = 100
 @click.argument("file", metavar="[JOURNAL]", required=False)
 @journal_option
 def verify(file: str | None, journal: str | None) -> None:
-    """Read JOURNAL completely, and report whether it is whole.
+    """Read JOURNAL completely, and report whether it is whole. JOURNAL can also be the folder of a backup.
 
     This reads every page, including free ones, the write-ahead log, every event and every index, and decodes every CRDT
     key and record. It checks the files of records that are on this node, and counts the missing ones, which are no
@@ -47,8 +48,27 @@ def verify(file: str | None, journal: str | None) -> None:
         )
     with checked_arguments():
         path = path_of(file)
+    path = path if path and file.startswith("sqlite:") else Path(file)
+    is_whole = _verify_backup(path) if os.path.isfile(path / MANIFEST) else _verify_file(path, file)
+    sys.exit(0 if is_whole else 1)
+
+
+def _verify_backup(folder: Path) -> bool:
+    """Report on the journal and the archive of a backup, and return whether both are whole."""
+    is_whole = True
+    for name in (JOURNAL, ARCHIVE) if read_manifest(folder).archive else (JOURNAL,):
+        if (path := folder / name).exists():
+            is_whole &= _verify_file(path, str(path))
+        else:
+            echo(f"{path} is missing")
+            is_whole = False
+    return is_whole
+
+
+def _verify_file(path: Path, shown: str) -> bool:
+    """Report on one journal, and return whether it is whole."""
     progress.show("checking every page, record and index")
-    verification = verify_journal(path if path and file.startswith("sqlite:") else Path(file))
+    verification = verify_journal(path)
     keys = ""
     if verification.is_whole and verification.has_keys:
         progress.show("decoding every key and record")
@@ -57,8 +77,8 @@ def verify(file: str | None, journal: str | None) -> None:
         echo(damage)
     if len(verification.damages) > SHOWN_MAX:
         echo(f"… and {len(verification.damages) - SHOWN_MAX:,} more")
-    echo(f"{file} is {_described(verification)}{keys if verification.is_whole else ''}")
-    sys.exit(0 if verification.is_whole else 1)
+    echo(f"{shown} is {_described(verification)}{keys if verification.is_whole else ''}")
+    return verification.is_whole
 
 
 async def _check_keys(verification: Verification) -> str:

@@ -94,7 +94,8 @@ class SqliteHistory:
         """
         self.check()
         seen = self._seen  # first: another thread may see a later commit than the query does
-        *values, timestamp = connection.execute(_END, (seen.position,)).get
+        # A search for position 0 would read the page of the oldest events, so damage there would keep the file closed.
+        *values, timestamp = connection.execute(_END, (seen.position or None,)).get
         end = _End(*values)
         has_event = timestamp == seen.timestamp or was_removed(connection, seen.position, seen.position)
         has_id = end.journal_id == seen.journal_id or not seen.position  # an empty journal may take another id

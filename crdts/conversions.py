@@ -8,7 +8,7 @@ from crdts.shortening import shortened
 
 def is_like_text(value: object) -> bool:
     """Return whether a value has the methods of a str, but another type."""
-    return type(value) is not str and hasattr(type(value), "casefold")
+    return type(value) is not str and hasattr(value, "casefold") and not isinstance(value, type)
 
 
 def conversion_advice(value: object, wanted: type) -> str:

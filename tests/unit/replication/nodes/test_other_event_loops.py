@@ -105,7 +105,10 @@ def test_a_call_that_writes_or_waits_is_refused_and_changes_nothing(app, name):
 
 
 def test_reads_that_wait_for_nothing_work(app):
-    asyncio.run(asyncio.wait_for(check_unchanged(app), PATIENCE_SECONDS))
+    async def read_concurrently():
+        await asyncio.gather(check_unchanged(app), check_unchanged(app), app.records.sql("SELECT 1"))
+
+    asyncio.run(asyncio.wait_for(read_concurrently(), PATIENCE_SECONDS))
 
 
 def test_updates_of_a_prefix_cannot_continue_in_another_loop(app):

@@ -14,6 +14,7 @@ from crdts import Json, ORList, ORMap, Tree, UndoHistory, storable
 from crdts.documents.values import DOCUMENT_BYTES_MAX
 from crdts.value_changes import changes_between
 from replication.commands.repair.carrying import Carrier, Part
+from tests.unit.crdts.documents.writers import merged, two_replicas
 
 START = {
     "db": {"host": "a", "port": 1},
@@ -30,13 +31,7 @@ class Level(IntEnum):
 
 
 def replicas(start=START):
-    """Return two replicas of a document. The clock of the second one is later."""
-    ana = Json("z-ana")
-    ana.set(start, text=["notes"])
-    ben = ana.copy("ben")
-    ana.use_time(lambda: 1.0)
-    ben.use_time(lambda: 2.0)
-    return ana, ben
+    return two_replicas(start, text=["notes"])
 
 
 def changed(document, **entries):
@@ -46,13 +41,6 @@ def changed(document, **entries):
 
 def edit(replica, **entries):
     return replica.set(changed(replica.value, **entries), text=["notes"])
-
-
-def merged(ana, ben):
-    ana.merge(ben)
-    ben.merge(ana)
-    assert repr(ana.value) == repr(ben.value)
-    return ana.value
 
 
 def tasks(*ids, done=()):

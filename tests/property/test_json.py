@@ -5,8 +5,10 @@ from datetime import date
 from typing import Any
 
 import pytest
+from hypothesis import strategies
 
 from crdts import Json, Operation, UndoHistory
+from crdts.testing import check_convergence
 from crdts.testing.rendering import rendered
 from tests.property.choices import Choices, Plan, check_at_random
 from tests.scale import scaled
@@ -67,7 +69,8 @@ def test_what_was_set_reads_back_equal_also_after_merges(examples):
             observer.merge(writer)
             was = writer.value
             wanted = edited(choices, was)
-            operation = writer.set(wanted, was=choices.maybe([was]), text=choices.pick([(), ["t"]]))
+            text, atomic = choices.pick([(), ["t"]]), choices.pick([(), (), ["a", "t"]])
+            operation = writer.set(wanted, was=choices.maybe([was]), text=text, atomic=atomic)
             assert exact(writer.value) == exact(wanted)
             assert (operation is None) == (exact(was) == exact(wanted))
             assert writer.set(wanted) is None
@@ -78,6 +81,22 @@ def test_what_was_set_reads_back_equal_also_after_merges(examples):
         assert exact(observer.value) == exact(replicas[0].value)
 
     check_at_random(check, 0, 20, examples=examples)
+
+
+class Settings(Json, type_name="tests.json.Settings"):
+    """A command has no keyword arguments."""
+
+    def save(self, window: Any, atomic: list[str]) -> Operation | None:
+        return self.set({"open": True} | ({} if window == "removed" else {"window": window}), atomic=atomic)
+
+
+@pytest.mark.parametrize(
+    "examples", [pytest.param(5, marks=pytest.mark.slow), pytest.param(scaled(300), marks=pytest.mark.soak)]
+)
+def test_replicas_converge_while_some_make_a_key_atomic_and_others_edit_inside_it(examples):
+    windows = strategies.sampled_from([[1, 2], [1, 3], [1, 2, 3], {"a": [1]}, {"a": [1, 2], "b": 1}, None, "removed"])
+    arguments = strategies.tuples(windows, strategies.sampled_from([[], [], ["window"], ["a"]]))
+    check_convergence(Settings, strategies.tuples(strategies.just("save"), arguments), max_examples=examples)
 
 
 def with_ids(choices: Choices, depth: int = 0) -> dict[str, Any]:
@@ -152,7 +171,7 @@ def test_no_reader_sees_half_of_an_object_whatever_three_replicas_do_and_undo(ex
             if kind == "set":
                 change(choices, document := replicas[at].value)
                 with histories[at].step():
-                    replicas[at].set(document, text=["t"])
+                    replicas[at].set(document, text=["t"], atomic=choices.pick([(), (), (), ["tls"], ["x", "list"]]))
             elif kind == "merge":
                 replicas[at].merge(choices.pick(replicas))
             else:

@@ -23,6 +23,7 @@ STORED = Path(__file__).parent
 CENTURY_SECONDS = 100 * 365 * 24 * 3600
 
 WRITERS = {
+    "write_atomic_values": ["atomic-values-1.json"],
     "write_backlog": ["backlog-1.json"],
     "write_backup": ["backup-1.tar.gz"],
     "write_bookmarks": ["bookmarks-1.db.gz"],

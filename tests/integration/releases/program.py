@@ -136,6 +136,9 @@ class NodeCommands:
         )
         return token.log_id
 
+    async def set_document(self, key: str, document: Any, **options: Any) -> None:
+        await self._keys.update(key, crdts.Json, lambda value: value.set(document, **options))
+
     async def attach(self, count: int, size: int, *, is_text: bool = False) -> None:
         """Persist events in a commit each. They have random bytes, or random words."""
         dice, attachments = Random(1), self._attachments()

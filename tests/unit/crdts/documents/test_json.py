@@ -310,6 +310,16 @@ def test_an_undone_removal_brings_a_concurrent_edit_back_although_its_writer_dro
     assert merged(ana, ben)["db"] == {"host": "a", "port": 2}
 
 
+def test_an_undone_removal_of_a_list_brings_back_a_number_that_was_changed_concurrently():
+    ana, ben = replicas()
+    history = UndoHistory(ana)
+    with history.step():
+        edit(ana, point=...)
+    ana.apply(edit(ben, point=[1, 7]))
+    history.undo()
+    assert merged(ana, ben)["point"] == [1, 7]
+
+
 def test_undoing_a_dict_that_another_writer_has_added_too_leaves_it_whole():
     ana, ben = replicas()
     history = UndoHistory(ben)

@@ -5,9 +5,12 @@ import json
 import pytest
 
 from crdts import Json, MalformedOperationError, Operation, ORMap, VersionVector
+from crdts.documents.atomic import atomic_content
 from replication.records import form
 from replication.records.fields import fields_of
-from tests.data.stored.write_json_documents import DEFAULTS, SAMPLE, Plan
+from tests.data.stored.write_atomic_values import Route
+from tests.data.stored.write_json_documents import DEFAULTS, SAMPLE, Plan, samples
+from tests.samples import for_each_sample
 
 STORED = json.loads(SAMPLE.read_text())
 OPERATIONS = [Operation.from_bytes(bytes.fromhex(each)) for each in STORED["Json"]["operations"]]
@@ -32,6 +35,23 @@ def test_the_stored_record_has_its_value():
     assert form.read(fields_of(Plan), record) == STORED["record"]["value"]
 
 
+def test_a_document_without_atomic_values_is_written_as_before_they_existed():
+    written, of_0_8_0 = samples(), json.loads((SAMPLE.parent / "3903f95" / SAMPLE.name).read_text())
+    assert written["Json"]["operations"] == of_0_8_0["Json"]["operations"]
+    assert written["record"] == of_0_8_0["record"]
+
+
+@for_each_sample("atomic-values-1.json")
+def test_stored_atomic_values_are_read_and_stay_atomic(sample):
+    document, record = map(json.loads(sample.read_text()).get, ("Json", "record"))
+    replayed, read = Json("reader"), Json.from_bytes(bytes.fromhex(document["state"]), "reader")
+    for operation in document["operations"]:
+        replayed.apply(Operation.from_bytes(bytes.fromhex(operation)))
+    assert repr(replayed.value) == repr(read.value) == document["value"]
+    assert read._view().atomic.keys() == {"$~/period", "$~/selection", "$~/window"}
+    assert form.read(fields_of(Route), ORMap.from_bytes(bytes.fromhex(record["state"]), "reader")) == record["value"]
+
+
 @pytest.mark.parametrize(
     ("changes", "on_texts"),
     [
@@ -42,6 +62,9 @@ def test_the_stored_record_has_its_value():
         (((0, "$~/#a/#", b""),), ()),
         (((0, "$~", {"a": 1}),), ()),
         (((0, "$~", (1,)),), ()),
+        (((0, "$~", (None, b"\x90")),), ()),
+        (((0, "$~", (atomic_content([])[0], b"\x91")),), ()),
+        (((0, "$~", atomic_content({1: 2})),), ()),
         ((), (("update", ("name", "ORSet", ())),)),
         ((), (("remove", 1),)),
         ((), (("clear", None),)),

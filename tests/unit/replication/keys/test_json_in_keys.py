@@ -133,3 +133,13 @@ async def test_a_document_is_saved_over_http_with_an_earlier_value_and_the_keys_
         assert "`text` is a list of keys" in refusal["error"]
         wanted = START | {"notes": "zero one two three"}
         assert await berlin.get("/keys/doc") == {"key": "doc", "type": "Json", "value": wanted}
+
+
+@pytest.mark.event_loops("asyncio")
+async def test_a_browser_names_atomic_keys_and_edits_a_list_of_whole_floats():
+    shown = {"prices": [10, 12.5], "window": [1, 2]}
+    async with api() as berlin:
+        await berlin.do("doc", "Json", "set", shown | {"prices": [10.0, 12.5]}, None, [], ["window"])
+        await berlin.do("doc", "Json", "set", shown | {"window": [5, 2]}, shown)
+        await berlin.do("doc", "Json", "set", {"prices": [12.5], "window": [1, 7]}, shown)
+        assert (await berlin.get("/keys/doc"))["value"] == {"prices": [12.5], "window": [1, 7]}

@@ -1,7 +1,7 @@
 """Fields that are annotated with `Json` merge at any depth."""
 
 from dataclasses import dataclass, field, make_dataclass, replace
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any
 
 import pytest
 
@@ -122,24 +122,6 @@ NESTED = Annotated[dict[str, Any], Json]
 def test_a_field_that_changes_its_rule_needs_a_new_name(written, read):
     with pytest.raises(ValueError, match="another rule of merging"):
         form.read(fields(read), inserted(written, {"a": 1}))
-
-
-class Point(NamedTuple):
-    x: int
-    y: int
-
-
-@pytest.mark.parametrize(
-    "hint", [tuple[str, str], list[Point], dict[str, make_dataclass("Box", [("span", tuple[int, int] | None)])]]
-)
-def test_a_tuple_of_fixed_length_is_refused_because_a_merge_can_change_its_length(hint):
-    with pytest.raises(TypeError, match=r"Thing\.part merges as Json, so it cannot contain"):
-        fields(Annotated[hint, Json])
-
-
-@pytest.mark.parametrize("hint", [tuple, tuple[int, ...]])
-def test_a_tuple_of_any_length_is_accepted(hint):
-    assert fields(Annotated[hint, Json])[0].crdt is Json
 
 
 def write(record, new, newest=None):

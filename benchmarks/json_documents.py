@@ -4,23 +4,40 @@ import asyncio
 import json
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from benchmarks.peers import installed
 from benchmarks.setting import Setting
 from benchmarks.table import BYTES, MILLISECONDS, Benchmark, Contender, Table, Unit, compare
-from crdts import Json
+from crdts import Json, UndoHistory
 from replication import Node
+from replication.records import Records
 
 ITEMS = 950
 """So many items have about 50 kB as JSON."""
 
 SAVES = 20
 
+RECORDS = 10
+"""How many records take turns."""
+
 _PEERS = ("automerge_json", "loro_json")
 _GROWTH = Unit("times the CPU", lower_is_better=True)
+
+
+@dataclass
+class _Task:
+    id: int
+    title: str
+    done: bool
+
+
+@dataclass
+class _Board:
+    items: Annotated[list[_Task], Json]
 
 
 def saving_a_leaf(setting: Setting) -> Table:
@@ -28,6 +45,8 @@ def saving_a_leaf(setting: Setting) -> Table:
     items = _items(setting.count(ITEMS, SAVES))
     peers = [(peer.NAME, peer.Document(items)) for peer in installed(*_PEERS)]
     on_node = setting.in_folder(lambda folder: asyncio.run(_on_node(folder, items)))
+    in_record = setting.in_folder(lambda folder: asyncio.run(_in_records(folder, items, 1)))
+    in_records = setting.in_folder(lambda folder: asyncio.run(_in_records(folder, items, RECORDS)))
     return compare(
         setting,
         f"Saving one changed leaf of a document of {_kilobytes(items)}",
@@ -35,6 +54,9 @@ def saving_a_leaf(setting: Setting) -> Table:
         [
             Contender("crdts: Json.value, then Json.set", partial(_cpu, _ours(items), len(items)), bound=10),
             Contender("the same on a node with SQLite: get, then update", on_node),
+            Contender("the bare type with a step of undo", partial(_cpu, _with_undo(items), len(items))),
+            Contender("a field of one record: edit, then a query", in_record),
+            Contender(f"the same, in {RECORDS} records in turn", in_records),
             *(Contender(f"{name}: read all, put", partial(_cpu, _reading(each), len(items))) for name, each in peers),
             *(Contender(f"{name}: only put", partial(_cpu, each.change, len(items))) for name, each in peers),
         ],
@@ -90,12 +112,26 @@ def _save(document: Json, index: int, title: str) -> bytes:
     return operation.to_bytes()
 
 
-def _ours(items: list[dict[str, Any]]) -> Callable[[int, str], bytes]:
+def _document(items: list[dict[str, Any]]) -> Json:
     document = Json("laptop")
     document.use_time(time.time)
     document.set({"items": items})
     _save(document, 0, "First")  # the first read builds the view that later reads update
-    return partial(_save, document)
+    return document
+
+
+def _ours(items: list[dict[str, Any]]) -> Callable[[int, str], bytes]:
+    return partial(_save, _document(items))
+
+
+def _with_undo(items: list[dict[str, Any]]) -> Callable[[int, str], None]:
+    history = UndoHistory(document := _document(items))
+
+    def save(index: int, title: str) -> None:
+        with history.step():
+            _save(document, index, title)
+
+    return save
 
 
 def _reading(peer: Any) -> Callable[[int, str], object]:
@@ -124,6 +160,27 @@ async def _on_node(folder: Path, items: list[dict[str, Any]]) -> float:
             document = await keys.get("tasks", Json)
             _save(document, index, title)
             await keys.update("tasks", document)
+        return 1000 * (time.process_time() - began) / SAVES
+
+
+async def _in_records(folder: Path, items: list[dict[str, Any]], count: int) -> float:
+    async with (
+        Node.open(folder / "node.db", replica_id="laptop") as node,
+        Records.open(node, folder / "index.db") as records,
+    ):
+        boards = await records.collection("boards", _Board)
+        ids = [await boards.insert(_Board([_Task(**item) for item in items])) for _ in range(count)]
+
+        async def save(record_id: str, index: int, title: str) -> None:
+            async with boards.edit(record_id) as board:
+                board.items[index].title = title
+            await records.sql("SELECT count(*) FROM boards")  # waits for the index, whose work belongs to the edit
+
+        for record_id in ids:
+            await save(record_id, 0, "First")  # as for the bare type
+        edits, began = _edits(len(items)), time.process_time()
+        for number, (index, title) in enumerate(edits):
+            await save(ids[number % count], index, title)
         return 1000 * (time.process_time() - began) / SAVES
 
 

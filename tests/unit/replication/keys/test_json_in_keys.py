@@ -143,3 +143,17 @@ async def test_a_browser_names_atomic_keys_and_edits_a_list_of_whole_floats():
         await berlin.do("doc", "Json", "set", shown | {"window": [5, 2]}, shown)
         await berlin.do("doc", "Json", "set", {"prices": [12.5], "window": [1, 7]}, shown)
         assert (await berlin.get("/keys/doc"))["value"] == {"prices": [12.5], "window": [1, 7]}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [lambda row: row.update(n=True), lambda row: row.update(m=row.pop("n")), lambda row: row["list"].append(1)],
+)
+async def test_a_change_of_one_item_among_many_is_refused_if_it_comes_after_the_save(change):
+    async with running() as a:
+        held, rows = await a.replicator.get("doc", Json), [{"list": [], "n": 1} for _ in range(40)]
+        held.set(rows)
+        await a.replicator.update("doc", held)
+        change(rows[20])
+        with pytest.raises(TypeError, match="changed afterwards"):
+            await a.replicator.update("doc", held)

@@ -72,7 +72,9 @@ class Tablet:
         async with self.open(address) as node:
             await node.wait_until_held(2, seconds)
             await node.replicator.find("any key", replicas=2, timeout=seconds)  # fetches all that the hub has
-            visits = node.journal.replicated_event_stream("visits", Visited | UnknownEvent, replica_id=self.name)
+            visits = node.journal.replicated_event_stream(
+                "visits", Visited | UnknownEvent, replica_id=self.name, follows="journal"
+            )
             return sorted(
                 [visit.site if isinstance(visit, Visited) else "(update the app)" async for visit in visits.query()]
             )

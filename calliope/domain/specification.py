@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from calliope.domain.rejection import Rejection
-from crdts.conversions import shown_non_text
+from crdts.support.conversions import shown_non_text
 
 __all__ = ["Specification", "Verdict", "specification"]
 

@@ -7,7 +7,7 @@ stages wait for several things at once, and `running/close_on_break.py` how a `b
 
 import typing
 
-from crdts.on_demand import offer as _offer
+from crdts.support.on_demand import offer as _offer
 
 if typing.TYPE_CHECKING:
     from calliope.flow.clock import Clock, LoopClock, ManualClock

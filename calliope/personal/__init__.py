@@ -6,7 +6,7 @@ at hand, and `key_store.py` what a key store must do.
 
 import typing
 
-from crdts.on_demand import offer as _offer
+from crdts.support.on_demand import offer as _offer
 
 if typing.TYPE_CHECKING:
     from calliope.personal.key_file import KeyFile

@@ -1,5 +1,5 @@
 """Stores keep the records of a journal. `protocol.py` says what a store must do, `opening.py` chooses one for a URL."""
 
-from crdts.on_demand import offer as _offer
+from crdts.support.on_demand import offer as _offer
 
 _offer(__name__, {})  # its modules, after a mere `import calliope`

@@ -23,7 +23,7 @@ from crdts.causality.encoded_value import from_extension
 from crdts.causality.version_vector import NOTHING_SEEN, Dot, VersionVector
 from crdts.causality.wire import FORMAT, Counter, Counters, Format, Name, decode, encode, encode_into, expect, plain
 from crdts.errors import MalformedOperationError
-from crdts.shortening import shortened
+from crdts.support.shortening import shortened
 
 
 class _Whole(msgspec.Struct, array_like=True, forbid_unknown_fields=True):

@@ -9,7 +9,7 @@ that cheap for whole maps. `atoms.py` checks single numbers, texts and bytes.
 
 import typing
 
-from crdts.on_demand import offer as _offer
+from crdts.support.on_demand import offer as _offer
 
 if typing.TYPE_CHECKING:
     from crdts.elements.atoms import INT_MAX, INT_MIN

@@ -7,7 +7,7 @@ An *atom* is a value without parts. Calls such as `int.__int__(value)` drop a su
 from math import isnan
 from typing import Any
 
-from crdts.shortening import shortened
+from crdts.support.shortening import shortened
 
 INT_MIN, INT_MAX = -(2**63), 2**64 - 1
 ATOMS = (str, int, float, bytes, type(None))

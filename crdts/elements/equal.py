@@ -24,7 +24,7 @@ from crdts.causality.encoded_value import EncodedValue, has_encoded
 from crdts.elements.atoms import ATOMS, INT_MAX, INT_MIN
 from crdts.elements.classes import NAMES
 from crdts.elements.forms import ABSENT, distinct, has_one_form, identify, looked_up, restored_item, written
-from crdts.shortening import shortened
+from crdts.support.shortening import shortened
 
 _SPARE = 64
 """How many removed elements an index may have, besides one for each element that is there."""

@@ -45,7 +45,7 @@ A feed is JSON lines (an empty line shows that the node is alive), or server-sen
 
 import typing
 
-from crdts.on_demand import offer as _offer
+from crdts.support.on_demand import offer as _offer
 
 if typing.TYPE_CHECKING:
     from replication.http_api.server import (

@@ -5,7 +5,7 @@ from contextlib import suppress
 from calliope.stores.replica_store import ABSENT, ReplicaStore, StoredState
 from calliope.stores.versioned import Versioned, replica_of
 from crdts import CrdtError
-from crdts.forgetting import Ending
+from crdts.across_types.forgetting import Ending
 from replication.keys.states.endings import Endings, endings_in, forgetting_in
 from replication.keys.states.record import DELETED
 

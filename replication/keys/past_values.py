@@ -13,7 +13,8 @@ from anyio.lowlevel import checkpoint
 
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import Versioned
-from crdts import CausalityError, Crdt, Dot, Operation, VersionVector, forgetting
+from crdts import CausalityError, Crdt, Dot, Operation, VersionVector
+from crdts.across_types import forgetting
 from crdts.causality.version_vector import NOTHING_SEEN
 from replication.errors import VersionNotKeptError
 from replication.keys.states.endings import ANEW, FORGETS, RETIRES, ending_before, endings_in, forgetting_in

@@ -10,7 +10,7 @@ from crdts.causality.packed_dots import Decoder, ReplicaTable
 from crdts.causality.version_vector import VersionVector
 from crdts.causality.wire import Counters, Format, decode_plain
 from crdts.crdt_type import crdt_type
-from crdts.runs.codec import DELETED
+from crdts.sequences.runs.codec import DELETED
 
 _Parts = dict[str, dict[str, tuple[Any, msgspec.Raw]]]
 

@@ -25,7 +25,7 @@ USES = {
         "calliope.events.tag_recipe",
         "calliope.web.hypercorn",
         "crdts.elements.numbering",
-        "crdts.shortening",
+        "crdts.support.shortening",
         "replication.records.classes",
     },
     "ctypes": {"calliope.stores.sqlite.files.changes", "calliope.stores.sqlite.files.emptying"},

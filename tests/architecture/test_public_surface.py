@@ -18,8 +18,9 @@ THIRD_PARTY = {
 }  # fmt: skip
 ON_DEMAND = [
     "calliope", "calliope.domain", "calliope.flow", "calliope.inspection", "calliope.personal", "calliope.retention",
-    "calliope.stores.memory", "calliope.stores.sqlite", "crdts", "crdts.counters", "crdts.elements", "replication",
-    "replication.http_api", "replication.personal", "replication.records", "replication.transports",
+    "calliope.stores.memory", "calliope.stores.sqlite", "crdts", "crdts.counters", "crdts.elements",
+    "crdts.json_document", "crdts.maps", "crdts.rich_text", "crdts.tree", "replication", "replication.http_api",
+    "replication.personal", "replication.records", "replication.transports",
 ]  # fmt: skip
 VAGUE = {"base", "common", "helper", "helpers", "impl", "misc", "shared", "types", "util", "utils"}
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from crdts.old_paths import MOVED
+from crdts.support.old_paths import MOVED
 
 RELEASES = {
     file.stem.removeprefix("released_api_"): file for file in sorted(Path(__file__).parent.glob("released_api_*.txt"))

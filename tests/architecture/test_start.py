@@ -86,7 +86,7 @@ def test_the_stores_have_their_modules_without_an_import():
 
 
 def test_threads_can_use_names_for_the_first_time_together():
-    """No package on the way imports its own modules; `crdts.on_demand` says why that would break threads."""
+    """No package on the way imports its own modules; `crdts.support.on_demand` says why that would break threads."""
     own_events = "from calliope.event import decorated_classes as of; of('calliope.x')"
     roots = {*PACKAGES, "calliope.domain"}  # a program has imported these before it uses their names
     names = "; ".join(f"from {root} import *" for root in roots)
@@ -123,7 +123,7 @@ def test_a_program_reads_the_crdts_that_it_has_not_imported():
 
 def test_a_type_of_the_program_keeps_a_name_that_the_library_uses_too():
     program = (
-        "from crdts import GSet\nclass Text(GSet): pass\nimport crdts.text\n"
+        "from crdts import GSet\nclass Text(GSet): pass\nimport crdts.sequences.text\n"
         "from crdts.crdt_type import crdt_type; print(crdt_type('Text').__module__)"
     )
     assert printed_by(program) == ["__main__"]

@@ -14,14 +14,14 @@ from crdts.counters.bounded import BoundedCounter
 from crdts.counters.plain import GCounter, PNCounter
 from crdts.elements import identify
 from crdts.flags import DWFlag, EWFlag
-from crdts.lww_map import LWWMap
-from crdts.maps import ORMap
+from crdts.maps.lww_map import LWWMap
+from crdts.maps.or_map import ORMap
 from crdts.registers import LWWRegister, MVRegister
-from crdts.sequence import RGA
+from crdts.sequences.rga import RGA
+from crdts.sequences.text import Text
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
 from crdts.testing import Command, History, Issued
 from crdts.testing.rendering import rendered
-from crdts.text import Text
 
 Specification = Callable[[History], Any]
 

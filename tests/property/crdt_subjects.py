@@ -9,17 +9,17 @@ from typing import Any
 from crdts.counters.bounded import BoundedCounter
 from crdts.counters.plain import GCounter, PNCounter
 from crdts.flags import DWFlag, EWFlag
-from crdts.json_document import Json
-from crdts.lww_map import LWWMap
-from crdts.maps import ORMap
-from crdts.or_list import ORList
+from crdts.json_document.document import Json
+from crdts.maps.lww_map import LWWMap
+from crdts.maps.or_map import ORMap
 from crdts.registers import LWWRegister, MVRegister
-from crdts.rich_text import RichText
-from crdts.sequence import RGA
+from crdts.rich_text.rich_text import RichText
+from crdts.sequences.or_list import ORList
+from crdts.sequences.rga import RGA
+from crdts.sequences.text import Text
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
 from crdts.testing import REFUSALS, Command, History
-from crdts.text import Text
-from crdts.tree import Tree
+from crdts.tree.tree import Tree
 from tests.data.stored.write_typed_values import ELEMENTS, VALUE
 from tests.property.choices import Choices
 from tests.property.crdt_specifications import (

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from crdts.causality.operation import Operation
 from crdts.causality.version_vector import VersionVector
 from crdts.errors import CausalityError, MalformedOperationError
+from crdts.sequences.text import Text
 from crdts.testing import Cluster
 from crdts.testing.rendering import rendered
-from crdts.text import Text
 from tests.property.choices import check_at_random, note, plans
 from tests.property.crdt_subjects import SUBJECTS
 from tests.property.crdt_walks import ChosenSteps

@@ -11,7 +11,8 @@ from types import ModuleType
 import pytest
 from hypothesis import strategies as st
 
-from crdts import Crdt, ORMap, forgetting
+from crdts import Crdt, ORMap
+from crdts.across_types import forgetting
 from crdts.testing import Cluster, Command, Discrepancy, check_convergence, rules
 from crdts.testing.scripts import second_process
 from crdts.testing.scripts.same_calls import SameCalls

@@ -4,12 +4,12 @@ import pytest
 
 from crdts.causality.version_vector import VersionVector
 from crdts.flags import DWFlag
-from crdts.lww_map import LWWMap
-from crdts.maps import ORMap
-from crdts.sequence import RGA
+from crdts.maps.lww_map import LWWMap
+from crdts.maps.or_map import ORMap
+from crdts.sequences.rga import RGA
+from crdts.sequences.text import Text
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
 from crdts.testing import Cluster, Command
-from crdts.text import Text
 from tests.property.crdt_subjects import SUBJECTS
 
 

@@ -2,7 +2,7 @@
 
 import typing
 
-from crdts.on_demand import offer as _offer
+from crdts.support.on_demand import offer as _offer
 
 if typing.TYPE_CHECKING:
     from calliope.stores.memory.store import MemoryStore

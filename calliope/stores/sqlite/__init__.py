@@ -7,7 +7,7 @@ records across streams, and `removal/` removes old events.
 
 import typing
 
-from crdts.on_demand import offer as _offer
+from crdts.support.on_demand import offer as _offer
 
 if typing.TYPE_CHECKING:
     from calliope.stores.sqlite.lookout import POLL_IDLE_SECONDS, POLL_SECONDS

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
-from crdts.detaching import detached
-from crdts.maps import ORMap
+from crdts.maps.or_map import ORMap
+from crdts.support.detaching import detached
 from crdts.testing import rules
 from crdts.testing.command import Command
 from crdts.testing.scripts.routes import Routes

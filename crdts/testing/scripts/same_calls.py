@@ -14,12 +14,12 @@ from contextlib import suppress
 from itertools import repeat
 from typing import Any
 
-from crdts import forgetting
+from crdts.across_types import forgetting
 from crdts.causality.operation import Operation
 from crdts.causality.version_vector import NOTHING_SEEN
-from crdts.detaching import detached
 from crdts.errors import InsufficientRightsError
-from crdts.maps import ORMap
+from crdts.maps.or_map import ORMap
+from crdts.support.detaching import detached
 from crdts.testing import rules
 from crdts.testing.command import Command
 from crdts.testing.rendering import rendered

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from crdts.causality.version_vector import NOTHING_SEEN
-from crdts.detaching import detached
 from crdts.errors import InsufficientRightsError
+from crdts.support.detaching import detached
 from crdts.testing import rules
 from crdts.testing.cluster import Cluster
 from crdts.testing.command import Command

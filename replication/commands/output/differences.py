@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from crdts.shortening import shortened
+from crdts.support.shortening import shortened
 
 CONTEXT = 20
 """How many equal characters to show before the first difference of two texts."""

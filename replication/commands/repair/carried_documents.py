@@ -6,11 +6,21 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from crdts import Json
-from crdts.documents.cells import DEFAULT_TIME, MISSING, POSITION, ROOT, Cells, Changes, is_container, key_of, parent_of
-from crdts.documents.codec import unpacked
-from crdts.documents.matching import id_of
-from crdts.documents.values import is_same, plain_of
-from crdts.documents.view import View
+from crdts.json_document.cells import (
+    DEFAULT_TIME,
+    MISSING,
+    POSITION,
+    ROOT,
+    Cells,
+    Changes,
+    is_container,
+    key_of,
+    parent_of,
+)
+from crdts.json_document.codec import unpacked
+from crdts.json_document.matching import id_of
+from crdts.json_document.values import is_same, plain_of
+from crdts.json_document.view import View
 from crdts.registers import Timestamp
 
 Actions = list[tuple[str, Any]]

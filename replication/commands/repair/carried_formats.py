@@ -8,8 +8,8 @@ from typing import Any
 from crdts import RichText
 from crdts.elements import thaw
 from crdts.elements.copies import same
-from crdts.rich_text import UNMARKED, Format
-from crdts.runs.difference import Edit, edits_between
+from crdts.rich_text.rich_text import UNMARKED, Format
+from crdts.sequences.runs.difference import Edit, edits_between
 
 
 def attributes_in(value: Any) -> list[dict[str, Any]] | None:

@@ -19,9 +19,9 @@ import msgspec
 
 from calliope.stores.versioned import Item, Versioned
 from crdts import CrdtError, Dot, Operation, VersionVector
+from crdts.across_types.forgetting import Ending
 from crdts.causality.version_vector import NOTHING_SEEN
 from crdts.causality.wire import check_replica_id, decode_integer, encode_integer, expect
-from crdts.forgetting import Ending
 from replication.keys.states.short_contexts import SHORT
 
 FORGET = "calliope:forget"

@@ -9,8 +9,8 @@ from typing import cast
 
 from calliope.stores.versioned import Versioned
 from crdts import CausalityError, Crdt, MalformedOperationError, Operation, VersionVector
+from crdts.across_types.forgetting import Ending, ending_of, has_seen
 from crdts.crdt_type import crdt_type
-from crdts.forgetting import Ending, ending_of, has_seen
 from replication.keys.states import endings as forgetting
 from replication.keys.states.endings import ANEW, RESUMES, RETIRES, Endings
 from replication.keys.states.old_order import OLD

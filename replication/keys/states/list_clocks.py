@@ -1,14 +1,15 @@
 """Keeps the clocks of lists and texts rising when writers are forgotten.
 
 The clock of an insertion is the sum of its version, and must exceed the clocks of all elements that it has seen
-(`crdts.runs.sequence`). Forgetting a writer lowers the sum, but not the clocks of the remaining elements. So a replica
-makes up the difference: its operations say that they have seen as many operations of the writer `LIFT`.
+(`crdts.sequences.runs.sequence`). Forgetting a writer lowers the sum, but not the clocks of the remaining elements. So
+a replica makes up the difference: its operations say that they have seen as many operations of the writer `LIFT`.
 
 No log has this name, so every release that forgets keys applies such an operation like one that has seen a forgotten
 writer. `LIFT` is in operations and in promised states, but never in a durable state.
 """
 
-from crdts import Crdt, Operation, VersionVector, forgetting
+from crdts import Crdt, Operation, VersionVector
+from crdts.across_types import forgetting
 
 LIFT = "+"
 

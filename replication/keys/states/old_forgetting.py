@@ -19,8 +19,8 @@ from calliope.errors import JournalClosedError, JournalError
 from calliope.flow.clock import Clock
 from calliope.stores.replica_store import ReplicaStore
 from crdts import CrdtError, VersionVector
+from crdts.across_types.forgetting import Ending
 from crdts.causality.wire import decode_integer, encode_integer
-from crdts.forgetting import Ending
 from replication.errors import MalformedStateError, StaleValueError
 from replication.keys.states.endings import Endings
 from replication.keys.states.key_state import KeyState

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from calliope.errors import JournalError, StorageFullError
 from crdts import LWWMap, ORMap, Text
-from crdts.first_updates import Filling, first_operations
+from crdts.across_types.first_updates import Filling, first_operations
 from replication.keys import key_space
 from replication.keys.states.key_state import KeyState
 from replication.keys.writes.joint_updates import KeyUpdate

@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from crdts import RGA, EWFlag, LWWMap, ORList, ORMap, PNCounter, Text
-from crdts.copy_changes import changes_between_copies
+from crdts.across_types.copy_changes import changes_between_copies
 from crdts.elements.copies import check_stored, watch
-from crdts.map_entries import held_at
+from crdts.maps.map_entries import held_at
 from tests.property.sharing_stories import Pins, memory_of
 
 CLONES = [copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))]

@@ -9,7 +9,7 @@ import msgspec
 import pydantic
 import pytest
 
-from crdts.shortening import shortened
+from crdts.support.shortening import shortened
 
 
 class Unwritable:

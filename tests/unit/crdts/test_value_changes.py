@@ -3,7 +3,7 @@
 import pytest
 
 from crdts import RGA, GCounter, LWWMap, LWWRegister, ORList, ORMap, ORSet, Text
-from crdts.value_changes import changes_between
+from crdts.across_types.value_changes import changes_between
 
 
 def after(crdt_type, *changes):

@@ -3,7 +3,7 @@
 import pytest
 
 from crdts import Json, UndoHistory
-from crdts.value_changes import changes_between
+from crdts.across_types.value_changes import changes_between
 from replication.commands.repair.carrying import Carrier, Part
 from tests.unit.crdts.documents.writers import by_form, concurrently, merged, two_replicas
 

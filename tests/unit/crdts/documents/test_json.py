@@ -11,8 +11,8 @@ from enum import IntEnum
 import pytest
 
 from crdts import Json, ORList, ORMap, Tree, UndoHistory, storable
-from crdts.documents.values import DOCUMENT_BYTES_MAX
-from crdts.value_changes import changes_between
+from crdts.across_types.value_changes import changes_between
+from crdts.json_document.values import DOCUMENT_BYTES_MAX
 from replication.commands.repair.carrying import Carrier, Part
 from tests.unit.crdts.documents.writers import merged, two_replicas
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from crdts import Json, MalformedOperationError, Operation, ORMap, VersionVector
-from crdts.documents.atomic import atomic_content
+from crdts.json_document.atomic import atomic_content
 from replication.records import form
 from replication.records.fields import fields_of
 from tests.data.stored.write_atomic_values import Route

@@ -1,7 +1,7 @@
 """Documents with some text, for the tests of texts."""
 
 from crdts import Text
-from crdts.runs.difference import Edit
+from crdts.sequences.runs.difference import Edit
 
 
 def typed(replica_id, text, *seen):

@@ -1,7 +1,7 @@
 """Computes the order of a sequence from the rules, as a tree that is built from the operations and then traversed.
 
-It shares only the form of the arguments (`crdts.runs.arguments`) with the real implementation. The order depends only
-on the known operations, which is why every replica finds the same one.
+It shares only the form of the arguments (`crdts.sequences.runs.arguments`) with the real implementation. The order
+depends only on the known operations, which is why every replica finds the same one.
 """
 
 from crdts.testing import History

@@ -6,7 +6,7 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdts.runs.difference import Edit, edits_between
+from crdts.sequences.runs.difference import Edit, edits_between
 from tests.unit.crdts.sequences.documents import changed
 
 texts = st.text("abc", max_size=12)

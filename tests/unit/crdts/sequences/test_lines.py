@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdts import Text
-from crdts.runs import difference, lines
-from crdts.runs.difference import Edit
-from crdts.runs.lines import edits_by_lines
+from crdts.sequences.runs import difference, lines
+from crdts.sequences.runs.difference import Edit
+from crdts.sequences.runs.lines import edits_by_lines
 from tests.unit.crdts.sequences.documents import changed
 
 texts = st.text("ab \n", max_size=20)

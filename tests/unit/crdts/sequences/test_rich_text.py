@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from crdts import MalformedOperationError, Operation, ORMap, RichText, Text, UndoHistory
-from crdts.marks.spans import Spans
-from crdts.value_changes import changes_between
+from crdts.across_types.value_changes import changes_between
+from crdts.rich_text.spans import Spans
 
 FOX = "The fox jumped."
 

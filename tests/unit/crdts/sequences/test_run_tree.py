@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdts.runs.directory import RunDirectory
-from crdts.runs.run import COUNTER_STEP, END, OFFSET_STEP, START, Run
-from crdts.runs.tree import NODE_SIZE_MAX, RunTree
+from crdts.sequences.runs.directory import RunDirectory
+from crdts.sequences.runs.run import COUNTER_STEP, END, OFFSET_STEP, START, Run
+from crdts.sequences.runs.tree import NODE_SIZE_MAX, RunTree
 
 
 def run(number: int, content: str | None = "x", length: int = 1) -> Run:
@@ -39,8 +39,8 @@ def run(number: int, content: str | None = "x", length: int = 1) -> Run:
 def test_a_tree_behaves_like_a_list_of_runs(seed, packed, steps):
     random = Random(seed)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("crdts.runs.tree.NODE_SIZE_MAX", 4)
-        patch.setattr("crdts.runs.tree.NODE_SIZE_PACKED", 3)
+        patch.setattr("crdts.sequences.runs.tree.NODE_SIZE_MAX", 4)
+        patch.setattr("crdts.sequences.runs.tree.NODE_SIZE_PACKED", 3)
         model = [run(number, random.choice(["a", "bc", "def", None])) for number in range(1, packed + 1)]
         tree = RunTree(model)
         for number in range(packed + 1, packed + steps + 1):
@@ -113,8 +113,8 @@ def test_a_hundred_thousand_runs_are_four_steps_deep_at_most():
 def test_a_directory_behaves_like_a_sorted_list(seed, packed, steps):
     random = Random(seed)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("crdts.runs.directory.CHUNK_SIZE_MAX", 4)
-        patch.setattr("crdts.runs.directory.CHUNK_SIZE_PACKED", 3)
+        patch.setattr("crdts.sequences.runs.directory.CHUNK_SIZE_MAX", 4)
+        patch.setattr("crdts.sequences.runs.directory.CHUNK_SIZE_PACKED", 3)
         model = {number: run(number, "abc"[: random.randint(1, 3)]) for number in range(1, packed + 1)}
         directory = RunDirectory(model.values())
         for _ in range(steps):

@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from crdts import Tree
-from crdts.trees.fractions import fraction_between
-from crdts.trees.positions import check_position
+from crdts.tree.fractions import fraction_between
+from crdts.tree.positions import check_position
 
 
 def test_there_is_a_fraction_between_any_two_that_bytes_can_spell():

@@ -20,10 +20,10 @@ from crdts import (
     Tree,
     UndoHistory,
 )
-from crdts.copy_changes import changes_between_copies
-from crdts.map_entries import held_at
-from crdts.trees.placements import Replay
-from crdts.value_changes import changes_between
+from crdts.across_types.copy_changes import changes_between_copies
+from crdts.across_types.value_changes import changes_between
+from crdts.maps.map_entries import held_at
+from crdts.tree.placements import Replay
 
 BOARD = {"now": None, "taxes": "now", "later": None, "paint": "later", "buy paint": "paint", "garden": "later"}
 REST = {"now": None, "taxes": "now"}

@@ -8,7 +8,7 @@ from calliope.errors import StorageError
 from calliope.stores.replica_store import StoredState
 from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, MalformedOperationError, ORSet
-from crdts.forgetting import Ending
+from crdts.across_types.forgetting import Ending
 from replication.keys.states.endings import forgetting
 from replication.keys.states.key_state import KeyState
 from tests.unit.replication.keys.forgetting import add, cluster, export, settle, take, value

@@ -3,7 +3,7 @@
 import pytest
 
 from crdts import Json, ORMap
-from crdts.json_document import SET_BYTES_MAX
+from crdts.json_document.document import SET_BYTES_MAX
 from replication import KeyHistory
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.keys.replicators import exchange, running, two_replicas

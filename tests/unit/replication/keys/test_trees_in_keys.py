@@ -3,7 +3,7 @@
 import pytest
 
 from crdts import RichText, Tree
-from crdts.tree import DELETION_BYTES_MAX
+from crdts.tree.tree import DELETION_BYTES_MAX
 from tests.unit.replication.keys.replicators import exchange, running, two_replicas
 
 pytestmark = pytest.mark.anyio

@@ -9,7 +9,7 @@ import pydantic
 import pytest
 
 from crdts import Json, LWWMap, ORMap
-from crdts.map_entries import held_at
+from crdts.maps.map_entries import held_at
 from replication.records import form
 from replication.records.documents import cells_of
 from replication.records.shape import Shape

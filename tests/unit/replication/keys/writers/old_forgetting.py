@@ -1,7 +1,7 @@
 """Forgets the writers of a key as release 0.2.4 did."""
 
 from crdts import Text
-from crdts.forgetting import ending_of
+from crdts.across_types.forgetting import ending_of
 from replication.keys.states.old_forgetting import NOTICE
 from tests.unit.replication.keys.forgetting import settle
 from tests.unit.replication.keys.replicators import send

@@ -5,7 +5,7 @@ import pytest
 from calliope.errors import StorageFullError
 from calliope.stores.replica_store import StoredState
 from crdts import GCounter
-from crdts.forgetting import Ending
+from crdts.across_types.forgetting import Ending
 from replication.keys.states.held_back import HeldBack
 from replication.keys.states.old_forgetting import LateWriters
 from tests.unit.replication.keys.forgetting import add, cluster, export, settle, take, value

@@ -5,7 +5,7 @@ import pytest
 
 from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, ORSet, RWSet, Text
-from crdts.forgetting import Ending
+from crdts.across_types.forgetting import Ending
 from replication.keys.states.typed_state import TypedState
 from tests.unit.replication.keys.forgetting import add, cluster, export, settle, take, value
 from tests.unit.replication.keys.replicators import send

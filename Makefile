@@ -7,9 +7,9 @@ WORKERS ?= 4
 ARGS ?=
 # `make soak FULL=1` runs all seeds and examples instead of a tenth, and new seeds too.
 export FULL
-# `selected` leaves out variants of tests; see tests/selection.py. Only CI and a plain `make test` use it.
+# `selected` leaves out variants of tests; see tests/helpers/selection.py. Only CI and a plain `make test` use it.
 VARIANTS ?= $(if $(ARGS),all,$(if $(filter test,$@),selected,all))
-# With a PART, only some of the heavy tests run; see tests/rotation.py. Only CI uses it.
+# With a PART, only some of the heavy tests run; see tests/helpers/rotation.py. Only CI uses it.
 PART ?=
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
@@ -61,10 +61,10 @@ $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
 	@touch $@
 
 # Adding Calliope must change nothing that a project has installed.
-$(VENV)-older/.ready: pyproject.toml $(OLDER) tests/older_project.txt tests/older_project.py
+$(VENV)-older/.ready: pyproject.toml $(OLDER) tests/helpers/older_project.txt tests/helpers/older_project.py
 	$(PYTHON) -m venv --clear $(VENV)-older
-	$(VENV)-older/bin/python $(INSTALL) --constraint $(OLDER) --requirement tests/older_project.txt
-	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-older/bin/python -m tests.older_project
+	$(VENV)-older/bin/python $(INSTALL) --constraint $(OLDER) --requirement tests/helpers/older_project.txt
+	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-older/bin/python -m tests.helpers.older_project
 	@touch $@
 
 $(VENV)-windows/.ready: $(LOCK) tests/windows/set_up.sh
@@ -157,7 +157,7 @@ lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets ins
 	$(BIN)/python $(INSTALL) uv
 	$(COMPILE) --extra dev --extra bench --extra docs --extra desktop-tests --extra jupyter --output-file $(LOCK)
 	$(COMPILE) --extra unit-tests --resolution lowest-direct --output-file $(LOWEST)
-	$(COMPILE) --extra sql --extra cli --extra testing tests/older_project.txt --output-file $(OLDER)
+	$(COMPILE) --extra sql --extra cli --extra testing tests/helpers/older_project.txt --output-file $(OLDER)
 
 clean:
 	rm -rf $(VENV) $(VENV)-* site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -13,7 +13,7 @@ from benchmarks.setting import Setting
 from benchmarks.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
 from calliope import Condition, Journal, Query, UntypedEvent, event
 from calliope.stores.record import encode_plain
-from tests.postgres import new_schema, server, url_of_schema
+from tests.helpers.postgres import new_schema, server, url_of_schema
 
 _NOTE = (
     "{count:,} events per round ({theirs:,} for others). Each caller has its own tag; its condition names that tag, the"

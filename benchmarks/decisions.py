@@ -15,7 +15,7 @@ from benchmarks.setting import Setting
 from benchmarks.table import MILLISECONDS, Benchmark, Contender, Table, Unit, compare
 from calliope import Journal, Query, event
 from calliope.domain import Decider, Decisions
-from tests.postgres import new_schema, server, url_of_schema
+from tests.helpers.postgres import new_schema, server, url_of_schema
 
 CROWD = 200
 COMMANDS_PER_SECOND = Unit("commands/s")

@@ -20,8 +20,8 @@ from aiohttp import ClientSession, web
 from benchmarks.setting import Setting
 from benchmarks.table import BYTES, MILLISECONDS, Contender, Row, Table, Unit, compare
 from replication.records import File
+from tests.helpers.narrow_link import narrow_link
 from tests.integration.files.machine.processes import Device, Job, Process, Site, site_in, sync
-from tests.narrow_link import narrow_link
 
 MEGABYTE = 10**6
 

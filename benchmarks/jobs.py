@@ -15,7 +15,7 @@ from benchmarks.setting import Setting
 from benchmarks.table import MILLISECONDS, Benchmark, Contender, Table, compare
 from calliope import Journal
 from calliope.domain import JobRun, JobSucceeded, Once, Scheduler, Timers
-from tests.postgres import new_schema, server
+from tests.helpers.postgres import new_schema, server
 
 PARALLELISM = 16
 """How many jobs each worker may run at once: the default of ours."""

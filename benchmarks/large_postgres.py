@@ -25,7 +25,7 @@ from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.record import Attributes, Selection, StoredType, encode_attributes
 from calliope.stores.rows.event_rows import _numbers, checksum_seed
-from tests.postgres import new_schema, server, url_of_schema
+from tests.helpers.postgres import new_schema, server, url_of_schema
 
 EVENT_TYPE = StoredType("ItemAdded", 1)
 EVENTS_A_STREAM = 100

@@ -21,6 +21,7 @@ from benchmarks.setting import Setting
 from crdts import LWWRegister, Text
 from replication import Node
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.narrow_link import narrow_link
 from tests.integration.lines.quiet_clusters import cluster
 from tests.integration.lines.virtual_sockets import in_virtual_time
 from tests.integration.releases.backlogs import (
@@ -33,7 +34,6 @@ from tests.integration.releases.backlogs import (
     write_backlog,
 )
 from tests.integration.releases.driver import THIS_RELEASE, site_in
-from tests.narrow_link import narrow_link
 
 PACKET_BYTES = 2 * 52 + 22
 """IPv4 and TCP with timestamps, for a segment and for its acknowledgement; and a TLS record."""

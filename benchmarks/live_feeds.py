@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 import aiohttp
 import psutil
 
-from tests.asgi_server import Server, uvicorn
+from tests.helpers.asgi_server import Server, uvicorn
 
 
 async def _delay(response: aiohttp.ClientResponse) -> float:

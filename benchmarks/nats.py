@@ -9,7 +9,7 @@ from benchmarks.journal import CALLERS
 from benchmarks.ordering import PAYLOAD
 from benchmarks.setting import Setting
 from benchmarks.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
-from tests.nats import new_journal, server, url_of_journal
+from tests.helpers.nats import new_journal, server, url_of_journal
 
 _RAW_READS = "Raw discards the messages; its pages hold 1,024 and need no acknowledgement."
 _DISK = "In every row, the server acknowledges a message once written, and syncs its files every two minutes."

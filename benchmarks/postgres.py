@@ -10,7 +10,7 @@ from benchmarks.journal import CALLERS
 from benchmarks.ordering import PAYLOAD
 from benchmarks.setting import Setting
 from benchmarks.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
-from tests.postgres import new_schema, server, url_of_schema
+from tests.helpers.postgres import new_schema, server, url_of_schema
 
 try:  # libraries that are not installed are left out of the tables
     from benchmarks import raw_postgres as installed_raw

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from benchmarks.quorums.callers import PATIENCE_SECONDS, Callers
-from tests.ports import reserved_port
+from tests.helpers.ports import reserved_port
 
 
 class Worker:

@@ -13,9 +13,9 @@ from anyio.from_thread import start_blocking_portal
 from calliope import UntypedEvent
 from replication import Node
 from tests.acceptance.browser import expect, opened_page
-from tests.asgi_server import WAITING_SECONDS
-from tests.nginx import nginx_with
-from tests.ports import reserved_port
+from tests.helpers.asgi_server import WAITING_SECONDS
+from tests.helpers.nginx import nginx_with
+from tests.helpers.ports import reserved_port
 
 pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed without root
 

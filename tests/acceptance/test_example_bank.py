@@ -42,7 +42,7 @@ from examples.bank.bank import Bank
 from examples.bank.identities import AccountId, TransferId
 from examples.bank.revenue import Revenue, revenue_of
 from examples.bank.transfer import TRANSFER
-from tests.forking import ForkServer
+from tests.helpers.forking import ForkServer
 
 ROOT = Path(__file__).parents[2]
 LIMIT_SECONDS = 120

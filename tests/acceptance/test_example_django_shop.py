@@ -14,7 +14,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import JournalOffsets
-from tests.waiting import until
+from tests.helpers.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

@@ -17,7 +17,7 @@ from examples.point_of_sale.shop import SPACE
 from examples.point_of_sale.till import opened_till
 from replication.spaces import Hub
 from tests.acceptance.browser import expect, opened_page
-from tests.asgi_server import ROOT, Server, uvicorn
+from tests.helpers.asgi_server import ROOT, Server, uvicorn
 
 pytestmark = pytest.mark.soak
 

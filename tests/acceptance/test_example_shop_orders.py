@@ -8,7 +8,7 @@ from examples.shop.http_interface import ViewEndpoint
 from tests.acceptance.shop_customers import Customers, Habit
 from tests.acceptance.shop_folds import folded, shown, stories
 from tests.acceptance.shop_in_process import ShopInProcess, shop_in_process
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

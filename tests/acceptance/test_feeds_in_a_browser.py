@@ -3,9 +3,9 @@
 import pytest
 
 from tests.acceptance.browser import opened_page
-from tests.asgi_server import WAITING_SECONDS
+from tests.helpers.asgi_server import WAITING_SECONDS
+from tests.helpers.nginx import nginx
 from tests.integration.web.node_clients import API, TOKEN, kill_worker_of_node, order, service
-from tests.nginx import nginx
 
 pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed without root
 

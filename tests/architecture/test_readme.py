@@ -9,7 +9,7 @@ import pytest
 
 from tests.architecture.imports import ROOT
 from tests.architecture.pages import PAGES, examples_in
-from tests.forking import ForkServer
+from tests.helpers.forking import ForkServer
 
 
 def parameters_of(pages: list[Path]) -> list[object]:

@@ -11,10 +11,10 @@ from tests.architecture.imports import ROOT
 TESTS = ROOT / "tests"
 
 HOMES = {
-    "anyio_backend": "event_loops.py",
-    "until": "waiting.py",
-    "block_until": "waiting.py",
-    "eventually": "waiting.py",
+    "anyio_backend": "helpers/event_loops.py",
+    "until": "helpers/waiting.py",
+    "block_until": "helpers/waiting.py",
+    "eventually": "helpers/waiting.py",
 }
 
 

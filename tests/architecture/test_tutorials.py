@@ -13,7 +13,7 @@ import pytest
 from anyio.from_thread import start_blocking_portal
 
 from replication.spaces import Hub
-from tests import nats
+from tests.helpers import nats
 
 ROOT = Path(__file__).parents[2]
 

@@ -11,8 +11,8 @@ from calliope.testing import (
     SearchingStoreContract,
 )
 from tests.contract.deleted_states import DurablyDeletesStates
-from tests.event_loops import trio_only_in_soak
-from tests.nats import new_journal, server, url_of_journal
+from tests.helpers.event_loops import trio_only_in_soak
+from tests.helpers.nats import new_journal, server, url_of_journal
 
 pytestmark = trio_only_in_soak  # servers are slow
 

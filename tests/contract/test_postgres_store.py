@@ -13,9 +13,9 @@ from calliope.testing import (
     SearchingStoreContract,
 )
 from tests.contract.deleted_states import DurablyDeletesStates
-from tests.event_loops import trio_only_in_soak
-from tests.pgbouncer import pgbouncer
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.event_loops import trio_only_in_soak
+from tests.helpers.pgbouncer import pgbouncer
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = trio_only_in_soak  # servers are slow
 

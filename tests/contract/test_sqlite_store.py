@@ -7,7 +7,7 @@ from calliope.testing import (
     DurableEventStoreContract,
 )
 from tests.contract.sqlite_store import SqliteStoreContract
-from tests.event_loops import trio_only_in_soak
+from tests.helpers.event_loops import trio_only_in_soak
 
 
 class TestSqliteStore(SqliteStoreContract):

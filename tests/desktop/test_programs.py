@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.manual import programs_in
+from tests.helpers.manual import programs_in
 
 HERE = Path(__file__).parent
 

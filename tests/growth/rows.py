@@ -5,8 +5,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.folders import folder_in_memory
 from tests.growth.bench import Bench, Cost
+from tests.helpers.folders import folder_in_memory
 
 FLAT = 2.0
 """The allowed ratio of an operation whose job does not depend on the size."""

@@ -1,7 +1,7 @@
 """The context of `multiprocessing` in which tests run functions in other processes.
 
 Its server imports the modules once, because a start of Python takes half a second. A test process has only one such
-server, so the list has the modules of all tests. `tests.forking` starts whole programs instead.
+server, so the list has the modules of all tests. `tests.helpers.forking` starts whole programs instead.
 """
 
 import multiprocessing

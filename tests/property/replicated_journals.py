@@ -11,7 +11,7 @@ from calliope import ConcurrentVersions, Journal, ReplicaIdInUseError, Replicate
 from calliope.stores.memory import MemoryStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.verification import verify_journal
-from tests.folders import folder_in_memory
+from tests.helpers.folders import folder_in_memory
 from tests.property.choices import Choices
 from tests.property.machines import Machine, rule
 from tests.unit.calliope.replicas import store_of

@@ -17,8 +17,20 @@ from zeroconf._handlers.record_manager import RecordManager
 from replication.addresses import parsed
 from replication.connections.directory import FOUND_ADDRESSES_MAX, SERVICE_TYPE, Directory
 from replication.connections.multicast import Listener
-from tests.announcements import AAAA, FOREVER, PTR, SRV, TXT, A, name_of, record, response, service, service_name
-from tests.scale import scaled
+from tests.helpers.announcements import (
+    AAAA,
+    FOREVER,
+    PTR,
+    SRV,
+    TXT,
+    A,
+    name_of,
+    record,
+    response,
+    service,
+    service_name,
+)
+from tests.helpers.scale import scaled
 
 labels = st.sampled_from([b"till", b"TILL", b"own", b"till\r", b"a.b", b".", b"\xff" * 63, "İ".encode() * 31])
 labels |= st.binary(min_size=1, max_size=63)

@@ -19,7 +19,7 @@ from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType
 from calliope.testing.everything import everything
 from calliope.testing.requests import TIMESTAMP, append_of
-from tests.folders import folder_in_memory
+from tests.helpers.folders import folder_in_memory
 
 STREAMS = ("a", "b", "ä")
 

@@ -19,8 +19,8 @@ from crdts.testing.scripts.same_calls import SameCalls
 from crdts.testing.scripts.script import Call
 from crdts.testing.scripts.stage import Stage
 from crdts.testing.scripts.subject import Subject
+from tests.helpers.scale import FULL
 from tests.property import own_types as own
-from tests.scale import FULL
 
 ROOT = Path(__file__).parents[2]
 

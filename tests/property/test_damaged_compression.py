@@ -16,10 +16,10 @@ from replication import Node, wire
 from replication.core.messages import Heard, Heartbeat, Piece
 from replication.engine.compression import INFLATED_BYTES_MAX
 from replication.errors import ConnectionLostError
+from tests.helpers.waiting import until
 from tests.integration.spaces.hub_requests import greeted, packed
 from tests.integration.spaces.hubs import add, admitted, hub_in, items
 from tests.unit.replication.nodes.compressed import reason_of_the_end
-from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,8 @@ from hypothesis import strategies
 from crdts import Json, Operation, UndoHistory
 from crdts.testing import check_convergence
 from crdts.testing.rendering import rendered
+from tests.helpers.scale import scaled
 from tests.property.choices import Choices, Plan, check_at_random
-from tests.scale import scaled
 
 EXAMPLES = [20, pytest.param(scaled(1000), marks=pytest.mark.soak)]
 

@@ -16,7 +16,7 @@ from calliope.domain.projections.projection import Projection
 from calliope.domain.projections.target import AtLeastOnce
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
-from tests.folders import folder_in_memory
+from tests.helpers.folders import folder_in_memory
 
 TABLE = "CREATE TABLE IF NOT EXISTS account (id TEXT PRIMARY KEY, balance INTEGER NOT NULL)"
 ADD = "INSERT INTO account VALUES (:id, :n) ON CONFLICT (id) DO UPDATE SET balance = balance + :n"

@@ -27,7 +27,7 @@ from calliope.domain import (
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
 from replication import Node
-from tests.postgres import new_schema
+from tests.helpers.postgres import new_schema
 from tests.unit.calliope.replicas import send
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]

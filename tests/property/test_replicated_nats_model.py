@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests import nats
+from tests.helpers import nats
 from tests.property.machines import run_machine
 from tests.property.replicated_on_postgres import PostgresReplicatedJournals
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests import postgres
+from tests.helpers import postgres
 from tests.property.machines import run_machine
 from tests.property.replicated_on_postgres import PostgresReplicatedJournals
 

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from crdts import RGA, DWFlag, LWWMap, ORList, RWSet, UndoHistory
+from tests.helpers.scale import scaled
 from tests.property.undo_stories import (
     KINDS,
     concurrent_returns,
@@ -15,7 +16,6 @@ from tests.property.undo_stories import (
     story_with_any_delivery,
     written,
 )
-from tests.scale import scaled
 
 STORIES = [8, pytest.param(scaled(200), marks=pytest.mark.soak)]
 

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from tests.helpers.scale import scaled
 from tests.property.undo_stories import (
     KINDS,
     Person,
@@ -16,7 +17,6 @@ from tests.property.undo_stories import (
     meet,
     written,
 )
-from tests.scale import scaled
 
 STORIES = [4, pytest.param(scaled(300), marks=pytest.mark.soak)]
 

@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from crdts import Text
+from tests.helpers.scale import scaled
 from tests.property.undo_stories import KINDS, letters, meet, neighbouring_ranges, written
-from tests.scale import scaled
 
 STORIES = [4, pytest.param(scaled(300), marks=pytest.mark.soak)]
 

@@ -10,7 +10,7 @@ import pytest
 from calliope import Journal
 from calliope.copying import copy_journal
 from calliope.domain.jobs.events import JobEvent, JobStarted
-from tests.scale import FULL, scaled
+from tests.helpers.scale import FULL, scaled
 from tests.simulation.shop_of_a_year import NIGHTLY, PAYMENT_DAYS, START, Ordered, Remind, Shop, happened
 from tests.unit.domain.away import AwayStore, journal_on
 

@@ -3,7 +3,7 @@
 import pytest
 
 from replication.testing import Schedule, draw, draw_forks, draw_old_images
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 
 
 @pytest.mark.slow

@@ -3,7 +3,7 @@
 import pytest
 
 from replication.keys import expiring
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 from tests.simulation.clock_stories import tell
 
 QUICK_SEEDS = 3

@@ -9,7 +9,7 @@ from replication import QuorumTimeoutError
 from replication.core.quorums.relays import Relays
 from replication.engine.agreement import CoreAgreement
 from replication.engine.shared_wait import SharedWait
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 from tests.simulation.crowd_stories import SHAPES, CrowdStory
 from tests.simulation.node_stories import run
 

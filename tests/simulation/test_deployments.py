@@ -5,7 +5,7 @@ import pytest
 from replication.core.effects import Agreed, Effects
 from replication.core.replica import ReplicaCore
 from replication.testing import NetworkFaults, Simulation, SimulationError
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 from tests.simulation.deployments import SHAPES, Deployment
 
 

@@ -17,7 +17,7 @@ from examples.point_of_sale.books import keep_books
 from examples.point_of_sale.shop import CATALOGUE, Shop
 from replication.records import Records
 from replication.testing import Call, check_application
-from tests.scale import FULL, scaled
+from tests.helpers.scale import FULL, scaled
 
 STORIES = 4 if FULL else 2
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from tests.scale import FULL, scaled
+from tests.helpers.scale import FULL, scaled
 from tests.simulation.absence_stories import AbsenceStory, SitesStory, SpaceStory
 from tests.simulation.expiry_stories import ExpiryStory
 from tests.simulation.loss_stories import DiskStory, LossStory

@@ -13,7 +13,7 @@ import pytest
 from replication.core.settings import Settings
 from replication.testing import Change, NetworkFaults, Simulation
 from replication.testing.network import topology
-from tests.scale import FULL, scaled
+from tests.helpers.scale import FULL, scaled
 
 ROOT = Path(__file__).parents[2]
 

@@ -23,7 +23,7 @@ from replication.testing import (
     draw_slow_links,
     draw_tidying,
 )
-from tests.scale import FULL, scaled
+from tests.helpers.scale import FULL, scaled
 
 QUICK_SEEDS = 96
 SOAK_PARTS = 20 if FULL else 4

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from crdts import GSet, ORMap, RichText, Tree
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 from tests.simulation.absence_stories import AbsenceStory
 from tests.simulation.loss_stories import DiskStory, LossStory
 from tests.simulation.node_stories import Kind, Machine, run

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rotation import DAY_SECONDS, PARTS, SWEEP_FILES, part_of
+from tests.helpers.rotation import DAY_SECONDS, PARTS, SWEEP_FILES, part_of
 
 pytestmark = [
     pytest.mark.slow,
@@ -41,7 +41,7 @@ def output_of_collection(folder: Path, *arguments: str) -> list[str]:
 
 
 def collected(folder: Path) -> list[str]:
-    lines = output_of_collection(folder, "-p", "tests.rotation", "--part=latest")
+    lines = output_of_collection(folder, "-p", "tests.helpers.rotation", "--part=latest")
     assert any(line.startswith("heavy tests: part ") for line in lines)
     return [line for line in lines if "::" in line]
 

@@ -47,7 +47,7 @@ def test_seeds(seed): ...
 
 def collected(folder: Path, variants: str) -> dict[str, list[str]]:
     (folder / "test_all.py").write_text(TESTS)
-    command = [sys.executable, "-m", "pytest", "-p", "tests.selection", "--co", "-q", f"--variants={variants}"]
+    command = [sys.executable, "-m", "pytest", "-p", "tests.helpers.selection", "--co", "-q", f"--variants={variants}"]
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[2]), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     found = defaultdict(list)
     for line in subprocess.check_output(command, cwd=folder, env=environment, text=True).splitlines():

@@ -5,7 +5,7 @@ import logging
 import apsw
 import pytest
 
-from tests.event_loops import anyio_backend as anyio_backend
+from tests.helpers.event_loops import anyio_backend as anyio_backend
 
 
 class PollingConnection(apsw.Connection):

@@ -6,7 +6,7 @@ import pytest
 
 from calliope import UntypedEvent
 from calliope.synchronous import SyncJournal
-from tests.manual import programs_in
+from tests.helpers.manual import programs_in
 
 WRITER = """
 from calliope import UntypedEvent

@@ -8,7 +8,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import Outbox, Projection, SqlView
-from tests.postgres import url_of_schema
+from tests.helpers.postgres import url_of_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.usefixtures("without_warnings")]
 

@@ -9,8 +9,8 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tests import nats, postgres
-from tests.ports import reserved_port
+from tests.helpers import nats, postgres
+from tests.helpers.ports import reserved_port
 
 
 @contextmanager

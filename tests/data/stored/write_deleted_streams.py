@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from calliope import Journal
-from tests.outboxes import Shop
+from tests.helpers.outboxes import Shop
 
 
 async def relay_and_delete(shop: Shop, path: Path) -> None:

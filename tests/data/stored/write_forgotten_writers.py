@@ -15,9 +15,9 @@ from tempfile import TemporaryDirectory
 from crdts import Crdt, GCounter, ORSet, RWSet, Text
 from replication import Node, Settings
 from replication.transports.memory import MemoryNetwork
-from tests import nats, postgres
 from tests.data.stored.write_retired_logs import rewrite
 from tests.data.stored.write_samples import POSTGRES_PROGRAMS, pack
+from tests.helpers import nats, postgres
 
 
 def node_on(network: MemoryNetwork, url: Path | str, name: str, *peers: str) -> Node:

@@ -11,8 +11,8 @@ import anyio
 from calliope import Journal
 from crdts import GCounter
 from replication import Node
-from tests import nats, postgres
 from tests.data.stored.write_samples import POSTGRES_PROGRAMS, pack
+from tests.helpers import nats, postgres
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 from calliope.domain import Outbox
-from tests.outboxes import Placed
+from tests.helpers.outboxes import Placed
 
 if __name__ == "__main__":
     outbox = Outbox(Placed)

@@ -17,8 +17,8 @@ from crdts import GCounter, ORSet
 from replication import Node, Settings, wire
 from replication.core.messages import Piece
 from replication.transports.memory import MemoryConnection, MemoryNetwork
-from tests import nats, postgres
 from tests.data.stored.write_samples import POSTGRES_PROGRAMS, pack
+from tests.helpers import nats, postgres
 
 SETTINGS = Settings(gossip_interval_seconds=0.02, resend_after_seconds=0.5, batch_bytes=500, piece_bytes=1000)
 CATALOGUE = {f"{number:0100}" for number in range(200)}

@@ -13,8 +13,8 @@ from dataclasses import asdict
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests import nats, postgres
 from tests.data.stored.write_samples import POSTGRES_PROGRAMS, pack
+from tests.helpers import nats, postgres
 from tests.integration.releases.driver import COMMITS, Replica, checked_out, site_in
 from tests.integration.releases.ledger import Ledger
 

@@ -8,8 +8,8 @@ from tempfile import TemporaryDirectory
 
 from calliope import UntypedEvent
 from replication import Node
-from tests import nats
 from tests.data.stored.write_samples import pack
+from tests.helpers import nats
 
 
 async def write(url: str, archive: str) -> None:

@@ -22,7 +22,7 @@ import crdts
 from calliope import Journal, event
 from examples.demo.postgres_server import postgres_programs
 from replication import Node
-from tests import nats, postgres
+from tests.helpers import nats, postgres
 
 POSTGRES_PROGRAMS = postgres_programs() or Path()
 

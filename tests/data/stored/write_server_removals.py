@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from calliope.stores.nats import NatsStore
 from calliope.stores.postgres import PostgresStore
 from calliope.testing.requests import PAYLOAD, append_of
-from tests import nats, postgres
 from tests.data.stored.write_samples import POSTGRES_PROGRAMS, pack
+from tests.helpers import nats, postgres
 
 
 async def write(store_type: type[NatsStore | PostgresStore], url: str) -> None:

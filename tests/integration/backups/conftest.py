@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests import nats, postgres
-from tests.pgbouncer import pgbouncer
+from tests.helpers import nats, postgres
+from tests.helpers.pgbouncer import pgbouncer
 
 
 @pytest.fixture(scope="package")

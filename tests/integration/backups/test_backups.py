@@ -13,8 +13,8 @@ from calliope.stores.nats import restorer
 from calliope.testing.everything import everything
 from calliope.testing.removal_contract import LEFT
 from calliope.verification import verify_journal
+from tests.helpers.samples import for_each_sample
 from tests.integration.backups.shop import NOTED, buy, check_continues, contents, fill
-from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
 

@@ -18,11 +18,11 @@ from calliope.inspection import give_up_view, remains_of, wait_until_forgotten
 from calliope.inspection.doubts import NOT_CHECKED
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType
-from tests import postgres
+from tests.helpers import postgres
+from tests.helpers.waiting import until
 from tests.integration.backups.restores import SignedUpLate, project, sign_up, views_left
 from tests.unit.personal.commands import forget
 from tests.unit.personal.people import opened
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

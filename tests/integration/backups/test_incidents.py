@@ -14,10 +14,10 @@ from crdts import LWWRegister
 from replication import Node
 from replication.records import Records
 from replication.transports.memory import MemoryNetwork
-from tests.damage import zero_pages
+from tests.helpers.damage import zero_pages
+from tests.helpers.manual import programs_in
+from tests.helpers.waiting import PATIENCE_SECONDS
 from tests.integration.commands.shells import ROOT, Shell
-from tests.manual import programs_in
-from tests.waiting import PATIENCE_SECONDS
 
 PAGE = "docs/production/backup.md"
 DAMAGED, RESTORED = "lost/orders.db", "orders.db"

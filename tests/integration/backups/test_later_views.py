@@ -13,7 +13,7 @@ from calliope.domain import AtLeastOnce, JournalOffsets, Projection
 from calliope.inspection import give_up_view, remains_of
 from calliope.personal.key_store import Key
 from calliope.personal.view_list import ListedView, ViewList
-from tests import postgres
+from tests.helpers import postgres
 from tests.integration.backups.restores import SAMPLE, SignedUpLate, project, restore_unnoted, sign_up, views_left
 
 pytestmark = pytest.mark.anyio

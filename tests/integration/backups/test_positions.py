@@ -25,7 +25,7 @@ from calliope.events.bookmark import Bookmark
 from calliope.events.position import Position
 from calliope.streams.conditional.matching import Matcher
 from crdts import GCounter, LWWRegister, ORSet
-from tests.samples import for_each_sample
+from tests.helpers.samples import for_each_sample
 
 SEVEN = Position(7, (5, 1, 2))
 

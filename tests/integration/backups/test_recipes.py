@@ -18,7 +18,7 @@ from calliope.personal import Personal
 from examples.demo.postgres_server import postgres_programs
 from replication import Node
 from replication.commands.application import application
-from tests import postgres
+from tests.helpers import postgres
 from tests.integration.backups.shop import buy, check_continues, contents, fill, mails
 
 DOCS = Path(__file__).parents[3] / "docs"

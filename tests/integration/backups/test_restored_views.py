@@ -16,9 +16,9 @@ from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType
 from calliope.stores.restoring import Restore, last_restore
 from examples.demo.postgres_server import postgres_programs
+from tests.helpers.postgres import new_schema, url_of_schema
 from tests.integration.backups.restores import items_in
 from tests.integration.backups.shop import buy
-from tests.postgres import new_schema, url_of_schema
 
 pytestmark = pytest.mark.anyio
 

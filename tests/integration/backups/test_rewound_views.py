@@ -6,9 +6,9 @@ from calliope import Journal
 from calliope.domain import Projection
 from calliope.domain.projections import stored_view
 from calliope.domain.sql_view import SqlView
-from tests import postgres
+from tests.helpers import postgres
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought, buy
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

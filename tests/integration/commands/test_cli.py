@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.forking import ForkServer
+from tests.helpers.forking import ForkServer
 from tests.integration.commands.shells import COMMAND, Shell, environment
 
 COLUMNS = ["--stream-column", "order", "--type-column", "activity", "--time-column", "at"]

@@ -13,8 +13,8 @@ import anyio
 import pytest
 from anyio.abc import SocketAttribute, SocketStream
 
+from tests.helpers.waiting import until
 from tests.integration.commands.machines import PATIENCE_SECONDS, Machine, Service, asked
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 

@@ -17,8 +17,8 @@ from calliope.copying.place import Place, note
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from replication.commands.application import application
-from tests.forking import ForkServer
-from tests.postgres import new_schema, server, url_of_schema
+from tests.helpers.forking import ForkServer
+from tests.helpers.postgres import new_schema, server, url_of_schema
 
 ROOT = Path(__file__).parents[3]
 PATIENCE_SECONDS = 120.0

@@ -10,8 +10,8 @@ from replication import Node, PeerRefusedError
 from replication.commands.credentials import CredentialFiles
 from replication.http_api.server import Tokens, serving
 from replication.transports.websocket import WebSocketTransport
+from tests.helpers.waiting import until
 from tests.integration.commands.machines import write_certificate
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -25,7 +25,7 @@ from examples.demo.ledger import Ledger
 from examples.demo.remote_replica import RemoteReplica
 from examples.demo.stage import Stage
 from examples.event_logs import generated_log
-from tests.waiting import block_until
+from tests.helpers.waiting import block_until
 
 ROOT = Path(__file__).parents[3]
 REAL_LOG = ROOT.parent / "shared" / "data" / "receipt.csv"

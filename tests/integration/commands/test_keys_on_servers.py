@@ -6,8 +6,8 @@ from calliope import Journal
 from crdts import GCounter
 from replication import Node
 from replication.records.inspection.counts import count_keys
-from tests import nats
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers import nats
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

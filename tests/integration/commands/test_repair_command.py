@@ -16,7 +16,8 @@ from replication import Node
 from replication.commands.repair.lost_keys import LostKeys
 from replication.keys.expiry_times import expiry_in, register_of
 from replication.spaces import Hub
-from tests import nats
+from tests.helpers import nats
+from tests.helpers.postgres import new_schema, url_of_schema
 from tests.integration.commands.repairs import (
     PATIENCE_SECONDS,
     WRITE,
@@ -34,7 +35,6 @@ from tests.integration.commands.repairs import (
     sold,
     till,
 )
-from tests.postgres import new_schema, url_of_schema
 
 pytestmark = [pytest.mark.slow, pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

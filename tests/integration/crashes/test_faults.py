@@ -13,10 +13,10 @@ from calliope import Journal
 from calliope.errors import JournalError, StorageError, StorageFullError
 from calliope.stores.sqlite import connection as sqlite_connection
 from calliope.verification import verify_journal
+from tests.helpers.scale import FULL
 from tests.integration.crashes.faulty_file_layer import NO_FAULT, Fault, FaultyFileLayer, FileCall, fail_io, fill_disk
 from tests.integration.crashes.power_cut import Disk, write_files
 from tests.integration.journals.journal_workload import Acknowledgement, check, event_id, persist, work
-from tests.scale import FULL
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

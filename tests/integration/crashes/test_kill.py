@@ -10,7 +10,7 @@ import pytest
 
 from calliope import Journal
 from calliope.verification import verify_journal
-from tests.forking import ForkServer
+from tests.helpers.forking import ForkServer
 from tests.integration.journals.journal_workload import Acknowledgement, check
 
 WORKLOAD = "tests.integration.journals.journal_workload"

@@ -12,7 +12,7 @@ from replication import Node, Transfer
 from replication.core.exchange.transfers import Transfers
 from replication.spaces import back_up_hub, health, restore_space
 from replication.transports.memory import MemoryNetwork
-from tests.damage import zero_pages
+from tests.helpers.damage import zero_pages
 from tests.integration.crashes.faulty_file_layer import NO_FAULT, Fault, FaultyFileLayer, fail_io, fill_disk
 from tests.integration.spaces.hub_requests import metrics, probes
 from tests.integration.spaces.hubs import hub_in

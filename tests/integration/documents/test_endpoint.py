@@ -7,8 +7,8 @@ from pycrdt import Doc, Map, Text, write_var_uint
 from calliope import Journal, StorageError
 from calliope.web.documents import DocumentError, Documents, connection, document
 from calliope.web.documents.journal_shelf import JournalShelf
+from tests.helpers.waiting import until
 from tests.integration.documents.editors import append, as_asked, editor, framed, running, text_of
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

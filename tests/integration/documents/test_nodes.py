@@ -15,9 +15,9 @@ from replication.http_api.keys import editors
 from replication.http_api.keys.documents import KeyShelf, NodeDocuments
 from replication.http_api.server import Access, Rights, Token, serving
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.samples import for_each_sample
+from tests.helpers.waiting import until
 from tests.integration.documents.editors import append, remote_editor, text_of
-from tests.samples import for_each_sample
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

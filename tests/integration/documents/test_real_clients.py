@@ -15,9 +15,9 @@ import pytest
 from calliope import Journal
 from calliope.web.documents import Documents
 from tests.acceptance.browser import expect, opened_page
-from tests.asgi_server import ROOT, uvicorn
+from tests.helpers.asgi_server import ROOT, uvicorn
+from tests.helpers.ports import reserved_port
 from tests.integration.documents.editors import text_of
-from tests.ports import reserved_port
 
 PATIENCE_SECONDS = 120.0
 

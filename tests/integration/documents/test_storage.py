@@ -19,8 +19,8 @@ from calliope.domain.sql_view import SqlView
 from calliope.event_log import export_json_lines
 from calliope.web.documents import DocumentDeletedError, DocumentError, Documents, document, updates
 from calliope.web.documents.restoring import way_back
+from tests.helpers.samples import for_each_sample
 from tests.integration.documents.editors import append, text_of
-from tests.samples import for_each_sample
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

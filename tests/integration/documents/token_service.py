@@ -10,7 +10,7 @@ from fastapi.responses import HTMLResponse, PlainTextResponse
 from calliope import Journal
 from calliope.web.documents import Documents
 from examples.notes.service import HERE, script
-from tests.asgi_server import ROOT
+from tests.helpers.asgi_server import ROOT
 
 
 def token():

@@ -15,8 +15,8 @@ from calliope.domain import Projection
 from calliope.domain.projections.erasures.reports import ErasureReport, erasure_report
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
+from tests.helpers.waiting import until
 from tests.integration.domain.view_engines import engine_in_new_schema
-from tests.waiting import until
 
 MEMBERS = "CREATE TABLE IF NOT EXISTS member (id TEXT PRIMARY KEY, email TEXT)"
 JOIN = "INSERT INTO member (id, email) VALUES (:member, :email) ON CONFLICT (id) DO UPDATE SET email = :email"

@@ -13,7 +13,7 @@ import pytest
 
 from calliope import Journal
 from calliope.domain import Loaded, PartitionsError
-from tests import nats, postgres
+from tests.helpers import nats, postgres
 from tests.integration.domain.mailing import mails
 from tests.unit.domain.accounts import Account, accounts
 from tests.unit.domain.projections import partitions

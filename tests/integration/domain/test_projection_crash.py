@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from calliope import Journal
-from tests.forking import ForkServer
+from tests.helpers.forking import ForkServer
 from tests.integration.domain.projecting import CRASHED, Counted
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]

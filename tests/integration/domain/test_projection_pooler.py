@@ -10,10 +10,10 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from calliope import Journal
 from calliope.domain import ProjectionError
 from calliope.domain.sql_view import SqlView
+from tests.helpers.pgbouncer import in_each_session, pgbouncer
 from tests.integration.domain.numbers_in_postgres import NUMBER, PATIENCE_SECONDS, inserting, numbers, persist
 from tests.integration.postgres.databases import database
 from tests.integration.postgres.statements import LEFT_IN_SESSION, SESSIONS
-from tests.pgbouncer import in_each_session, pgbouncer
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

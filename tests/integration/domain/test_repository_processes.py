@@ -11,8 +11,8 @@ import pytest
 
 from calliope import Journal, RecordedEvent
 from calliope.domain import Repository
+from tests.helpers.postgres import new_schema, server, url_of_schema
 from tests.integration.domain.commanding import RAFFLE, Claim, Claimed, Raffle
-from tests.postgres import new_schema, server, url_of_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

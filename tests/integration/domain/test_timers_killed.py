@@ -16,7 +16,7 @@ from calliope.domain.jobs.events import JobEvent, JobStarted, JobSucceeded
 from calliope.domain.jobs.timer_events import TimerEvent, TimerFired
 from calliope.domain.processes.events import DeadlineReached, ProcessEvent
 from calliope.verification import verify_journal
-from tests.forking import Fork, ForkServer
+from tests.helpers.forking import Fork, ForkServer
 from tests.integration.domain.timers_workload import Counted, Done, Ran
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]

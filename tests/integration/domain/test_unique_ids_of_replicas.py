@@ -9,8 +9,8 @@ import pytest
 from calliope import Journal
 from calliope.domain import Process, ProcessManager, Receptor, Repository, Send
 from replication import Node
-from tests.manual import programs_in
-from tests.waiting import until
+from tests.helpers.manual import programs_in
+from tests.helpers.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -12,10 +12,10 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from calliope import StorageError
 from calliope.domain import ProjectionParkedError
 from calliope.domain.sql_view import SqlView
+from tests.helpers.postgres import new_schema
 from tests.integration.domain.view_steps import ADD, NUMBERS, adding, numbers, on_postgres, on_sqlite, run, stepping
 from tests.integration.domain.view_steps import club as club
 from tests.integration.domain.view_steps import server as server
-from tests.postgres import new_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

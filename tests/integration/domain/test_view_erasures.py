@@ -9,9 +9,9 @@ import pytest
 from calliope.domain import ParkedEvents, Projection, ProjectionParkedError
 from calliope.domain.projections.erasures.reports import ErasureReport
 from calliope.domain.views.switching import purging
+from tests.helpers.waiting import until
 from tests.integration.domain.clubs import JOIN, MEMBERS, Joined, deleting, emails, opened_club
 from tests.integration.domain.view_engines import DRIVERS, with_driver
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -13,10 +13,10 @@ from calliope.domain import Parked, ParkedEvents, Projection, ProjectionError, P
 from calliope.domain.projections.erasures.reports import ErasureReport
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.sql_view import SqlView
+from tests.helpers.samples import for_each_sample
+from tests.helpers.waiting import until
 from tests.integration.domain.clubs import JOIN, MEMBERS, Club, Joined, deleting, emails, opened_club
 from tests.integration.domain.view_engines import DRIVERS, with_driver
-from tests.samples import for_each_sample
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

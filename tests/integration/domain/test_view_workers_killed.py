@@ -10,9 +10,9 @@ import anyio
 import pytest
 
 from calliope import Journal
+from tests.helpers.waiting import until
 from tests.integration.domain.clubs import Club, deleting, opened_club
 from tests.integration.domain.view_engines import engine_for
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 

@@ -8,7 +8,7 @@ from sqlalchemy import NullPool, create_engine, make_url
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
 from calliope.domain.views.engines.postgres_engines import postgres_engine
-from tests.postgres import new_schema
+from tests.helpers.postgres import new_schema
 
 DRIVERS = ["psycopg"] if find_spec("psycopg") else ["asyncpg", "psycopg2"]
 """An environment without psycopg 3 tests the other drivers."""

@@ -13,7 +13,7 @@ from calliope.domain import Complete, Decider, Effect, Process, ProcessManager, 
 from calliope.domain.reacting.outages import Outages
 from crdts import GSet
 from replication import Node
-from tests.waiting import until
+from tests.helpers.waiting import until
 
 PATIENCE_SECONDS = 180.0
 """How long the service may stand still before it counts as stuck. Elections are slow on a busy machine."""

@@ -15,12 +15,12 @@ from random import Random
 
 import pytest
 
-from tests.folders import temporary_files_in_memory
+from tests.helpers.folders import temporary_files_in_memory
+from tests.helpers.nats import OwnCluster, OwnServer, own_cluster
+from tests.helpers.switchboard import Switchboard, switchboard
+from tests.helpers.waiting import until
 from tests.integration.failover.service import PATIENCE_SECONDS, Service, running_service
 from tests.integration.reaching.places import Pair, pair_of_servers, sql, start_standby
-from tests.nats import OwnCluster, OwnServer, own_cluster
-from tests.switchboard import Switchboard, switchboard
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -9,9 +9,9 @@ import pytest
 from calliope.domain.reacting.outages import is_outage
 from replication import FileUnavailableError, QuorumTimeoutError
 from replication.engine.files.folder import FileFolder
+from tests.helpers.samples import for_each_sample
 from tests.integration.files.vans import attached, command, content, van
 from tests.integration.spaces.hubs import PATIENCE, admitted, hub_in
-from tests.samples import for_each_sample
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

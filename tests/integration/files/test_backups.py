@@ -20,10 +20,10 @@ from replication import Node
 from replication.records import File, Records
 from replication.spaces import Registry, back_up_hub, move_in, move_out, restore_hub, restore_space
 from replication.spaces.backups import saving
+from tests.helpers.samples import for_each_sample
+from tests.helpers.waiting import until
 from tests.integration.files.vans import command
 from tests.integration.spaces.hubs import add, admitted, device, hub_in
-from tests.samples import for_each_sample
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -9,9 +9,9 @@ import pytest
 from replication.engine.files.file import ids_in
 from replication.engine.files.references import named_by
 from replication.records import File, Records
+from tests.helpers.waiting import until
 from tests.integration.files.vans import Job, attached, content, server, stored, van
 from tests.integration.spaces.hubs import PATIENCE, QUICK, admitted, hub_in
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -12,9 +12,9 @@ from replication.engine.files.file import id_of
 from replication.engine.files.folder import Draft
 from replication.keys.names import SEALS
 from replication.spaces import Reader
+from tests.helpers.waiting import until
 from tests.integration.files.vans import Job, attached, content, damage, server, stored, van
 from tests.integration.spaces.hubs import PATIENCE, admitted, hub_in
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

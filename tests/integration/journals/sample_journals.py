@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests import nats, postgres
 from tests.data.stored.write_samples import POSTGRES_PROGRAMS
+from tests.helpers import nats, postgres
 
 
 @contextmanager

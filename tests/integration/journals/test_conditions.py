@@ -16,10 +16,10 @@ from hypothesis import strategies as st
 
 from calliope import Condition, ConditionFailedError, Journal, Query, UntypedEvent
 from replication import Node
-from tests import nats
+from tests.helpers import nats
+from tests.helpers.postgres import new_schema, url_of_schema
 from tests.integration.journals.cancelling import cancelled_at_every_wait
 from tests.integration.journals.deciding import transfer
-from tests.postgres import new_schema, url_of_schema
 
 PROCESSES = 3
 

@@ -10,7 +10,7 @@ from calliope import Journal, UntypedEvent
 from calliope.domain import AtLeastOnce, JournalOffsets, Projection, ProjectionParkedError
 from calliope.inspection import wait_until_forgotten
 from replication.transports.memory import MemoryNetwork
-from tests import postgres
+from tests.helpers import postgres
 from tests.unit.personal.addresses import book
 from tests.unit.personal.people import ADA, GRACE, Moved, Registered, files_with, opened
 from tests.unit.personal.replicas import PATIENCE, Cluster, agree, emails, people

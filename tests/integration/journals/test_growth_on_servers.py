@@ -4,10 +4,10 @@ from functools import partial
 
 import pytest
 
-from tests import nats, postgres
 from tests.growth import bystanders, stored
 from tests.growth.rows import Row
 from tests.growth.table import FEEDS, KEY_WAITS
+from tests.helpers import nats, postgres
 
 ROWS = [
     *(

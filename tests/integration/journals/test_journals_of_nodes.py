@@ -12,8 +12,8 @@ from crdts import GCounter, VersionVector
 from replication import Node
 from replication.core.forks.checksums import Checksums
 from tests.data.stored.write_nodes import Arrived
+from tests.helpers.samples import STORED
 from tests.integration.journals.sample_journals import nats_urls, postgres_urls, sqlite_urls
-from tests.samples import STORED
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -12,7 +12,7 @@ from calliope import Journal
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import lost_keys, remains_of
 from replication import Node
-from tests import nats, postgres
+from tests.helpers import nats, postgres
 from tests.unit.personal.addresses import TABLE, Addresses, addresses, book
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered, files_with, opened
 from tests.unit.personal.replicas import emails, has_forgotten, people

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 import pytest
 
 from calliope import Journal, JournalFormatError, ReadOnlyJournalError, Sink, UntypedEvent
-from tests import nats
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers import nats
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -19,7 +19,7 @@ from calliope.limits import STREAM_ID_BYTES_MAX
 from calliope.retention.remover import STEP_SHORT_STREAMS
 from replication import Node
 from replication.transports.memory import MemoryNetwork
-from tests import nats, postgres
+from tests.helpers import nats, postgres
 from tests.integration.journals.archiving import RULES
 from tests.unit.domain.accounts import Account, Deposit, accounts
 from tests.unit.retention.histories import mixed_history

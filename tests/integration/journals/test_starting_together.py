@@ -11,7 +11,7 @@ from calliope import EventsRemovedError, Journal
 from calliope.domain.sql_view import SqlView
 from calliope.domain.views.engines import engine
 from calliope.stores.nats import streams
-from tests import nats, postgres
+from tests.helpers import nats, postgres
 from tests.integration.journals import first_starts
 from tests.integration.journals.first_starts import WORKERS, Registered, Started
 

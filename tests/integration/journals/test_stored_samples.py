@@ -21,9 +21,9 @@ from calliope.testing.requests import append_of
 from calliope.verification import verify_journal
 from replication import Node
 from tests.data.stored.write_samples import Deposited, Opened
+from tests.helpers.marks import reboot
+from tests.helpers.samples import STORED
 from tests.integration.journals.sample_journals import nats_urls, postgres_urls, sqlite_urls
-from tests.marks import reboot
-from tests.samples import STORED
 
 VERSIONS = sorted(folder.name for folder in STORED.iterdir() if (folder / "crdts.json").exists())
 

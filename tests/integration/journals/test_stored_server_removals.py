@@ -10,9 +10,9 @@ from calliope.stores.postgres import PostgresStore
 from calliope.stores.record import Selection
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
+from tests.helpers.samples import STORED
+from tests.helpers.searches import LEFT, check_searches
 from tests.integration.journals.sample_journals import nats_urls, postgres_urls
-from tests.samples import STORED
-from tests.searches import LEFT, check_searches
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 

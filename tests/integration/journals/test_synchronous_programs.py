@@ -8,7 +8,7 @@ import pytest
 
 from calliope import UntypedEvent
 from calliope.synchronous import SyncJournal
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.postgres import new_schema, url_of_schema
 
 START = """
 import asyncio, atexit, os, signal, sys, threading, warnings

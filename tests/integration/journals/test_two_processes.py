@@ -15,7 +15,7 @@ import pytest
 
 from calliope import Journal, RecordedEvent, Source
 from calliope.errors import JournalClosedError
-from tests.forking import ForkServer
+from tests.helpers.forking import ForkServer
 from tests.integration.journals.journal_workload import Acknowledgement, Step, check, persist, work
 from tests.integration.journals.second_process import CONTENDED, PINGS, Ping, contend
 

@@ -22,7 +22,7 @@ from calliope.stores.sqlite import lookout
 from calliope.stores.sqlite.files import changes
 from calliope.stores.sqlite.files.changes import WRITTEN, FileWatch
 from calliope.stores.sqlite.writer import SqliteWriter
-from tests.waiting import until
+from tests.helpers.waiting import until
 
 pytestmark = pytest.mark.anyio
 

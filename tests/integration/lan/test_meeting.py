@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.announcements import FOREVER, PTR, TXT, query, record, response, service, service_name
+from tests.helpers.announcements import FOREVER, PTR, TXT, query, record, response, service, service_name
+from tests.helpers.manual import programs_in
 from tests.integration.lan.network import Host, Lan
 from tests.integration.releases.driver import LAST_RELEASE, PATIENCE_SECONDS, checked_out
-from tests.manual import programs_in
 
 pytestmark = pytest.mark.soak
 

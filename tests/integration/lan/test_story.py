@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
+from tests.helpers.scale import scaled
 from tests.integration.lan.network import Device, Lan
 from tests.integration.releases.driver import THIS_RELEASE
-from tests.scale import scaled
 
 RULE_SECONDS = 120
 OWN_CHANGE_SECONDS = 10

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.helpers.nats import OwnServer, new_journal, own_server, url_of_journal
 from tests.integration.nats.server_requests import PATIENCE_SECONDS
-from tests.nats import OwnServer, new_journal, own_server, url_of_journal
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,7 @@ from typing import Any
 
 import nats
 
-from tests.nats import OwnServer
+from tests.helpers.nats import OwnServer
 
 PATIENCE_SECONDS = 120.0
 """How long anything may take before it counts as stuck."""

@@ -17,13 +17,13 @@ from calliope.inspection import remains_of
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.testing.log_entries import operations
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought, buy, mails
 from tests.integration.nats.accepted_losses import name as name
 from tests.integration.nats.accepted_losses import patient_closing as patient_closing
 from tests.integration.nats.server_requests import asked_jetstream
 from tests.integration.setbacks.programs import Enrolled, enrol
 from tests.integration.setbacks.saved_streams import saved_streams
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -13,11 +13,11 @@ import pytest
 from calliope import Journal, JournalFormatError, StorageError, StorageFullError, UntypedEvent
 from crdts import GCounter
 from replication import Node
+from tests.helpers.nats import own_cluster, own_server
+from tests.helpers.ports import reserved_port
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked
-from tests.nats import own_cluster, own_server
-from tests.ports import reserved_port
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

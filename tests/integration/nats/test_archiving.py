@@ -16,9 +16,9 @@ from calliope.stores.nats.stream_info import stream_info
 from calliope.stores.replica.archiving import ArchivedLog
 from crdts import GCounter
 from replication.transports.memory import MemoryNetwork
-from tests import nats
+from tests.helpers import nats
+from tests.helpers.samples import STORED
 from tests.integration.journals.sample_journals import nats_urls
-from tests.samples import STORED
 from tests.unit.retention.journals import write
 from tests.unit.retention.replicas import Cluster, agree, entries_in, heard, say
 

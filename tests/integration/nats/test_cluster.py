@@ -12,9 +12,9 @@ from random import Random
 import pytest
 
 from calliope import Journal, RecordedEvent, StorageError, UntypedEvent
+from tests.helpers.nats import OwnCluster, give_up_after, new_journal, own_cluster, url_of_journal
 from tests.integration.journals.journal_workload import Acknowledgement, Step, check, persist, work
 from tests.integration.journals.second_process import CONTENDED, contend_until
-from tests.nats import OwnCluster, give_up_after, new_journal, own_cluster, url_of_journal
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak]
 

@@ -7,9 +7,9 @@ import pytest
 
 from calliope import Journal, StorageError, UntypedEvent
 from calliope.stores.nats.client import connection, traffic
+from tests.helpers.nats import give_up_after, own_server, url_of_journal
+from tests.helpers.waiting import until
 from tests.integration.nats.server_requests import PATIENCE_SECONDS
-from tests.nats import give_up_after, own_server, url_of_journal
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio"), pytest.mark.slow]
 

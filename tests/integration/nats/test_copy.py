@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from calliope import Journal, UntypedEvent
 from calliope.copying import copy_journal
 from replication.commands.application import application
-from tests.nats import own_server, server
+from tests.helpers.nats import own_server, server
 
 
 @pytest.mark.anyio

@@ -20,11 +20,11 @@ from calliope.stores.protocol import EventStore, StoredSnapshot
 from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
+from tests.helpers.nats import OwnServer, give_up_after, new_journal, own_server, url_of_journal
+from tests.helpers.waiting import until
 from tests.integration.disturbing import check_once_and_in_order
 from tests.integration.journals.journal_workload import Acknowledgement, Step, check
 from tests.integration.journals.second_process import CONTENDED, contend_until
-from tests.nats import OwnServer, give_up_after, new_journal, own_server, url_of_journal
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

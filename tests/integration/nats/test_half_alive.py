@@ -9,12 +9,12 @@ import pytest
 
 from calliope import Journal, StorageError
 from calliope.stores.nats.client import connection
+from tests.helpers.nats import OwnCluster, OwnServer, new_journal, own_cluster, own_server, url_of_journal
+from tests.helpers.ports import reserved_port
+from tests.helpers.switchboard import switchboard
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked
-from tests.nats import OwnCluster, OwnServer, new_journal, own_cluster, own_server, url_of_journal
-from tests.ports import reserved_port
-from tests.switchboard import switchboard
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -9,10 +9,10 @@ import pytest
 from calliope import Journal
 from calliope.stores.nats.client.connection import NatsConnection
 from calliope.stores.nats.mark import NatsMark
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import buy
 from tests.integration.nats.accepted_losses import name, patient_closing
 from tests.integration.nats.server_requests import asked_jetstream
-from tests.waiting import until
 
 __all__ = ["name", "patient_closing"]
 

@@ -11,9 +11,9 @@ from calliope import CorruptJournalError, CorruptRecordError, Journal, UntypedEv
 from calliope.copying import copy_journal
 from calliope.stores.nats.subjects import NatsSubjects
 from crdts import VersionVector
+from tests.helpers.nats import OwnServer, new_journal, url_of_journal
+from tests.helpers.waiting import until
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked_jetstream
-from tests.nats import OwnServer, new_journal, url_of_journal
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

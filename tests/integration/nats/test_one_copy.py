@@ -8,9 +8,9 @@ import pytest
 from calliope import Journal
 from calliope.stores.nats import log
 from calliope.stores.nats.client.connection import NatsConnection
+from tests.helpers.nats import OwnCluster, OwnServer, new_journal, own_cluster, url_of_journal
 from tests.integration.backups.shop import Bought
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked
-from tests.nats import OwnCluster, OwnServer, new_journal, own_cluster, url_of_journal
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -15,8 +15,8 @@ from calliope import (
 )
 from calliope.stores.nats import NatsStore
 from calliope.testing.requests import append_of
+from tests.helpers.nats import OwnServer, own_server, url_of_journal
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked, name_in
-from tests.nats import OwnServer, own_server, url_of_journal
 
 pytestmark = pytest.mark.anyio
 

@@ -9,8 +9,8 @@ from calliope import Journal, StorageError
 from calliope.stores.nats.client.address import NatsAddress
 from calliope.stores.nats.client.connection import NatsConnection
 from calliope.stores.nats.client.errors import NoAnswerError
+from tests.helpers.nats import new_journal, url_of_journal
 from tests.integration.backups.shop import Bought
-from tests.nats import new_journal, url_of_journal
 
 pytestmark = pytest.mark.anyio
 

@@ -22,9 +22,9 @@ from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from calliope.testing.search_contract import backwards
 from calliope.testing.snapshot_contract import snapshot_of
+from tests.helpers.nats import OwnServer, new_journal, url_of_journal
+from tests.helpers.searches import LEFT, RARE, check_searches, live_a_day, write_haystack
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked_jetstream
-from tests.nats import OwnServer, new_journal, url_of_journal
-from tests.searches import LEFT, RARE, check_searches, live_a_day, write_haystack
 
 pytestmark = pytest.mark.anyio
 

@@ -24,6 +24,7 @@ from calliope.testing.everything import everything
 from calliope.testing.log_entries import entries_of, events, operations, whole_log
 from calliope.testing.requests import append_of, writing_of
 from replication import Node
+from tests.helpers.nats import OwnServer, new_journal, own_server, url_of_journal
 from tests.integration.nodes.replicas_on_servers import (
     PATIENCE_SECONDS,
     check_logs_without_a_mark_file,
@@ -36,7 +37,6 @@ from tests.integration.nodes.replicas_on_servers import (
     check_that_waits_cover_other_processes,
     check_two_writers_with_one_replica_id,
 )
-from tests.nats import OwnServer, new_journal, own_server, url_of_journal
 
 pytestmark = pytest.mark.anyio
 

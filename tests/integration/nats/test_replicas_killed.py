@@ -14,12 +14,12 @@ import pytest
 from calliope.stores.nats import NatsStore
 from calliope.testing.everything import everything
 from calliope.testing.log_entries import whole_log
+from tests.helpers.nats import new_journal, own_cluster, own_server, url_of_journal
 from tests.integration.forkserver import FORKING
 from tests.integration.nats.replica_scribe import STREAMS, main
 from tests.integration.nodes.journal_clerks import clerks
 from tests.integration.nodes.node_processes import check_nothing_lost_nothing_twice, converged, replica_processes
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, heard, written_while_killed
-from tests.nats import new_journal, own_cluster, own_server, url_of_journal
 
 pytestmark = pytest.mark.soak
 

@@ -11,7 +11,7 @@ import pytest
 from nats.aio.client import Client
 from nats.js.errors import NoStreamResponseError, ServiceUnavailableError
 
-from tests.nats import PATIENCE_SECONDS, new_journal, own_cluster, own_server, server, url_of_journal
+from tests.helpers.nats import PATIENCE_SECONDS, new_journal, own_cluster, own_server, server, url_of_journal
 
 pytestmark = pytest.mark.anyio
 

@@ -17,7 +17,7 @@ from calliope.stores.nats.replica.state_writer import StateWriter
 from calliope.stores.nats.streams import subjects_of
 from calliope.stores.replica_store import StoredState
 from calliope.testing.log_entries import entries_of
-from tests.nats import OwnServer, new_journal, own_cluster, url_of_journal
+from tests.helpers.nats import OwnServer, new_journal, own_cluster, url_of_journal
 
 pytestmark = pytest.mark.anyio
 

@@ -21,10 +21,10 @@ from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.record import Selection, StoredRecord
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
+from tests.helpers.nats import OwnServer, give_up_after, new_journal, own_server, url_of_journal
 from tests.integration.disturbing import check_once_and_in_order, pauses
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, name_in
 from tests.integration.nodes.cables import cable_to
-from tests.nats import OwnServer, give_up_after, new_journal, own_server, url_of_journal
 
 pytestmark = pytest.mark.anyio
 

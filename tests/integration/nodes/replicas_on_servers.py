@@ -16,10 +16,10 @@ from calliope import Journal, JournalBusyError, ReadOnlyJournalError, ReplicaIdI
 from calliope.stores.replica_store import ReplicaStore
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
+from tests.helpers.marks import reboot
+from tests.helpers.waiting import until
 from tests.integration.nodes.journal_clerks import clerks
 from tests.integration.nodes.node_processes import ReplicaProcess, converged, replica_processes
-from tests.marks import reboot
-from tests.waiting import until
 
 PATIENCE_SECONDS = 300.0
 """How long anything may take before it counts as stuck."""

@@ -10,7 +10,7 @@ from zeroconf import NotRunningException, Zeroconf
 
 from replication.connections import discovery
 from replication.connections.discovery import Discovery
-from tests.waiting import until
+from tests.helpers.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -8,9 +8,9 @@ import pytest
 
 from crdts import GCounter, ORSet, Text
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.samples import for_each_sample
 from tests.integration.nodes.forgetting import node_on, until_stored, values_of
 from tests.integration.nodes.replicas_on_servers import replica_store_of, same
-from tests.samples import for_each_sample
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

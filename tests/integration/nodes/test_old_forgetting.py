@@ -9,10 +9,10 @@ import pytest
 from crdts import GCounter, Text
 from replication.transports.memory import MemoryNetwork
 from tests.data.stored.write_forgotten_writers import node_on
+from tests.helpers.samples import STORED
 from tests.integration.journals.sample_journals import nats_urls, postgres_urls, sqlite_urls
 from tests.integration.nodes.forgetting import values_of
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
-from tests.samples import STORED
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -12,9 +12,9 @@ from replication import Node
 from replication.engine.old_previews import PREVIEWED
 from replication.transports.memory import MemoryNetwork
 from tests.data.stored.write_previews import CATALOGUE, Arrived, node_on
+from tests.helpers.samples import STORED
 from tests.integration.journals.sample_journals import nats_urls, postgres_urls, sqlite_urls
 from tests.integration.nodes.replicas_on_servers import replica_store_of, same
-from tests.samples import STORED
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

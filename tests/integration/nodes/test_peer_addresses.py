@@ -10,8 +10,8 @@ import trustme
 from crdts import GCounter
 from replication import Node
 from replication.errors import PeerRefusedError
+from tests.helpers.waiting import until
 from tests.integration.nodes.websocket_ends import SECONDS, dialling, listening
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

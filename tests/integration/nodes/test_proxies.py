@@ -18,8 +18,8 @@ from replication.connections.links import Links
 from replication.errors import ConnectionLostError
 from replication.transports import dialling as dialling_module
 from replication.transports import tunnels
+from tests.helpers.tinyproxy import tinyproxy
 from tests.integration.nodes.websocket_ends import SECONDS, dialling, impatient, listening, transport
-from tests.tinyproxy import tinyproxy
 
 SECRET = "s" * 32
 within = asyncio.timeout

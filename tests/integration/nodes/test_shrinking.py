@@ -12,9 +12,9 @@ from replication.core.members.recalled import decode_held
 from replication.core.stability import HELD
 from replication.keys.writes.tidying import Tidying
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.marks import reboot
 from tests.integration.nodes.forgetting import node_on
 from tests.integration.nodes.replicas_on_servers import PATIENCE_SECONDS, replica_store_of, same
-from tests.marks import reboot
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -13,7 +13,7 @@ from crdts import ORSet
 from replication import Node, QuorumTimeoutError, Unsynced
 from replication.asgi import SharedNode
 from replication.spaces import Hub, Reader
-from tests import nats, postgres
+from tests.helpers import nats, postgres
 from tests.unit.replication.keys.copies import Copy
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]

@@ -5,8 +5,8 @@ from calliope.flow import Backoff
 from replication.connections.links import Links
 from replication.errors import ConnectionLostError
 from replication.transports.protocol import Connection
+from tests.helpers.waiting import until
 from tests.integration.nodes.websocket_ends import SECONDS, transport
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -6,7 +6,7 @@ from importlib.util import find_spec
 import psycopg2
 import pytest
 
-from tests import postgres
+from tests.helpers import postgres
 
 # An older project has no psycopg 3, and so no journal on PostgreSQL. All other files run there too.
 collect_ignore = (

@@ -11,7 +11,7 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from calliope import Journal
 from calliope.domain import OutboxError
-from tests.outboxes import Placed, numbers
+from tests.helpers.outboxes import Placed, numbers
 
 ROOT = Path(__file__).parents[3]
 

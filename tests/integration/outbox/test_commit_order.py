@@ -22,8 +22,8 @@ from calliope.domain.outbox.database import Database
 from calliope.domain.reacting.leader_election import Turn
 from calliope.errors import StorageError
 from replication import Node
-from tests import nats, postgres
-from tests.outboxes import Placed, in_journal
+from tests.helpers import nats, postgres
+from tests.helpers.outboxes import Placed, in_journal
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

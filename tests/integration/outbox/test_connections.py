@@ -12,8 +12,8 @@ from sqlalchemy import create_engine
 
 from calliope import Journal
 from calliope.domain import Outbox, OutboxError
+from tests.helpers.outboxes import Placed
 from tests.integration.outbox.connections import ROOT, check_async_sqlalchemy, check_sqlalchemy, relayed, use
-from tests.outboxes import Placed
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -86,7 +86,7 @@ from django.db import InterfaceError, OperationalError, connection, transaction
 from calliope import Journal
 from calliope.domain import Outbox, OutboxError, in_thread
 from calliope.domain.reacting.outages import is_outage
-from tests.outboxes import Placed, numbers
+from tests.helpers.outboxes import Placed, numbers
 
 options = psycopg2.extensions.parse_dsn(sys.argv[1])
 database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "CONN_MAX_AGE": 60}

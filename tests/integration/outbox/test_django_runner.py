@@ -8,7 +8,7 @@ import sys
 import pytest
 from psycopg2.extensions import parse_dsn
 
-from tests import postgres
+from tests.helpers import postgres
 from tests.integration.outbox.connections import ROOT
 
 ORDERS = """

@@ -8,8 +8,8 @@ from sqlalchemy.util import greenlet_spawn
 
 from calliope import Journal
 from calliope.domain import Outbox
+from tests.helpers.outboxes import Placed, numbers
 from tests.integration.domain.view_engines import with_driver
-from tests.outboxes import Placed, numbers
 
 pytestmark = pytest.mark.anyio
 

@@ -12,8 +12,8 @@ from sqlalchemy import Column, Integer, MetaData, Table, create_engine
 
 from calliope import Journal
 from calliope.domain import Outbox
-from tests.outboxes import Placed, in_journal
-from tests.samples import for_each_sample
+from tests.helpers.outboxes import Placed, in_journal
+from tests.helpers.samples import for_each_sample
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -9,8 +9,8 @@ from calliope.domain import OutboxError
 from calliope.errors import StorageError
 from calliope.stores.nats.publishing import Publisher
 from replication import Node
-from tests import nats
-from tests.outboxes import Placed, Shop, in_journal, numbers
+from tests.helpers import nats
+from tests.helpers.outboxes import Placed, Shop, in_journal, numbers
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -7,9 +7,9 @@ import psycopg
 import pytest
 
 from calliope.domain import Outbox, OutboxError
+from tests.helpers.outboxes import Placed
+from tests.helpers.postgres import url_of_schema
 from tests.integration.outbox.connections import ROOT, check_async_sqlalchemy, check_sqlalchemy, relayed, use, use_async
-from tests.outboxes import Placed
-from tests.postgres import url_of_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -37,7 +37,7 @@ FORKING = """
 import asyncio, os, sys
 from pathlib import Path
 from calliope import Journal
-from tests.outboxes import Registered, Shop
+from tests.helpers.outboxes import Registered, Shop
 
 shop = Shop(Path(sys.argv[1]), keys=sys.argv[2])
 members = [Registered(name, f"{name}@example.org") for name in ("before", "child", "after")]

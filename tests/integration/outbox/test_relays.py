@@ -14,10 +14,10 @@ from calliope import Journal
 from calliope.domain import Outbox, OutboxError
 from calliope.domain.reacting.leader_election import Turn
 from replication import Node
-from tests import nats, postgres
-from tests.outboxes import Placed, Shop, numbers
-from tests.pgbouncer import pgbouncer
-from tests.waiting import until
+from tests.helpers import nats, postgres
+from tests.helpers.outboxes import Placed, Shop, numbers
+from tests.helpers.pgbouncer import pgbouncer
+from tests.helpers.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

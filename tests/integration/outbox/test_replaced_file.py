@@ -15,7 +15,7 @@ import django, pytest
 from django.conf import settings
 from django.db import connection, transaction
 from calliope.domain import Outbox, OutboxError
-from tests.outboxes import Placed
+from tests.helpers.outboxes import Placed
 
 path = sys.argv[1]
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": path}})

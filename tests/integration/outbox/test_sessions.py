@@ -9,7 +9,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_ses
 from sqlalchemy.orm import DeclarativeBase, Session, mapped_column, object_session, scoped_session, sessionmaker
 
 from calliope.domain import Outbox, OutboxError
-from tests.outboxes import Placed
+from tests.helpers.outboxes import Placed
 
 pytestmark = pytest.mark.anyio
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.helpers.postgres import OwnServer, new_schema, own_server, url_of_schema
 from tests.integration.postgres.statements import PATIENCE_SECONDS
-from tests.postgres import OwnServer, new_schema, own_server, url_of_schema
 
 
 @pytest.fixture(scope="session")

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import psycopg
 
 from calliope import Journal, UntypedEvent
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.postgres import new_schema, url_of_schema
 
 
 @contextmanager

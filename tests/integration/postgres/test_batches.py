@@ -10,7 +10,7 @@ from calliope.stores.postgres.writing import batches
 from calliope.stores.postgres.writing.batches import SaveSnapshot, transactions_of
 from calliope.stores.record import Attributes
 from calliope.testing.requests import append_of
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = pytest.mark.anyio
 

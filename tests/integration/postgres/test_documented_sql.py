@@ -17,8 +17,8 @@ from calliope import (
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.client import address as postgres_address
 from calliope.testing.requests import append_of
+from tests.helpers.postgres import OwnServer, new_schema, url_of_schema
 from tests.integration.postgres.statements import PATIENCE_SECONDS, of
-from tests.postgres import OwnServer, new_schema, url_of_schema
 
 pytestmark = pytest.mark.anyio
 

@@ -16,7 +16,7 @@ from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.record import StoredRecord
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
-from tests.by_type import (
+from tests.helpers.by_type import (
     PART,
     RARE_PLACES,
     RARE_TYPE,
@@ -26,9 +26,9 @@ from tests.by_type import (
     random_request,
     use_small_parts,
 )
+from tests.helpers.searches import check_searches
+from tests.helpers.waiting import until
 from tests.integration.postgres.statements import value_of
-from tests.searches import check_searches
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

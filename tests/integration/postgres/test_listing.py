@@ -5,7 +5,7 @@ import pytest
 
 from calliope import Journal
 from tests.growth.parts import Added
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = pytest.mark.anyio
 

@@ -18,7 +18,7 @@ from calliope.streams import epochs
 from calliope.streams.decoding import RecordDecoder
 from calliope.streams.reading import LiveInlet, Reading
 from calliope.testing.requests import append_of
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = pytest.mark.anyio
 

@@ -16,8 +16,8 @@ from calliope import (
 )
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.client import address as postgres_address
+from tests.helpers.postgres import OwnServer, new_schema, url_of_schema
 from tests.integration.postgres.statements import PATIENCE_SECONDS, of
-from tests.postgres import OwnServer, new_schema, url_of_schema
 
 pytestmark = pytest.mark.anyio
 

@@ -10,9 +10,9 @@ from psycopg.conninfo import conninfo_to_dict
 
 from calliope import Journal, KeyStoreError, StorageError
 from calliope.personal.postgres_keys import PostgresKeys
-from tests import postgres
+from tests.helpers import postgres
+from tests.helpers.waiting import until
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered
-from tests.waiting import until
 
 
 def test_processes_that_meet_a_person_at_once_use_one_key(postgres_url):

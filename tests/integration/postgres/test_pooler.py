@@ -16,12 +16,12 @@ from calliope.stores.postgres.listener import PostgresListener
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from replication import Node
+from tests.helpers.pgbouncer import in_each_session, pgbouncer
+from tests.helpers.postgres import new_schema, own_server, url_of_schema
+from tests.helpers.waiting import block_until
 from tests.integration.postgres.databases import database, happened, values
 from tests.integration.postgres.statements import LEFT_IN_SESSION, PATIENCE_SECONDS, SESSIONS, suspend_log_writer
-from tests.pgbouncer import in_each_session, pgbouncer
-from tests.postgres import new_schema, own_server, url_of_schema
 from tests.unit.personal.people import ADA, GRACE, Happened, Registered
-from tests.waiting import block_until
 
 pytestmark = pytest.mark.anyio
 

@@ -12,8 +12,8 @@ from calliope import Journal, StorageError, event
 from calliope.domain import Outbox, Projection
 from calliope.domain.sql_view import SqlView
 from calliope.personal.postgres_keys import PostgresKeys
+from tests.helpers.postgres import OwnServer, own_server
 from tests.integration.postgres.statements import value_of
-from tests.postgres import OwnServer, own_server
 
 pytestmark = pytest.mark.anyio
 

@@ -14,9 +14,9 @@ from calliope.stores.postgres.client import address
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.connection import AnsweringConnection
 from crdts import VersionVector
+from tests.helpers.postgres import OwnServer, new_schema, own_server, url_of_schema
+from tests.helpers.waiting import until
 from tests.integration.postgres.statements import suspend_log_writer
-from tests.postgres import OwnServer, new_schema, own_server, url_of_schema
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

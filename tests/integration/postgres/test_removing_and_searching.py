@@ -18,10 +18,10 @@ from calliope.stores.record import Selection
 from calliope.testing.everything import everything
 from calliope.testing.requests import PAYLOAD, append_of
 from calliope.testing.search_contract import backwards
+from tests.helpers.postgres import new_schema, url_of_schema
+from tests.helpers.searches import LEFT, RARE, check_searches, live_a_day, write_haystack
+from tests.helpers.waiting import until
 from tests.integration.postgres.statements import value_of
-from tests.postgres import new_schema, url_of_schema
-from tests.searches import LEFT, RARE, check_searches, live_a_day, write_haystack
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -20,6 +20,7 @@ from calliope.testing.log_entries import entries_of, whole_log
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
 from replication.errors import StaleValueError
+from tests.helpers.postgres import new_schema, own_server, url_of_schema
 from tests.integration.nodes.node_processes import check_nothing_lost_nothing_twice
 from tests.integration.nodes.replicas_on_servers import (
     PATIENCE_SECONDS,
@@ -37,7 +38,6 @@ from tests.integration.nodes.replicas_on_servers import (
     same,
     written_while_killed,
 )
-from tests.postgres import new_schema, own_server, url_of_schema
 
 pytestmark = pytest.mark.anyio
 

@@ -21,9 +21,9 @@ from calliope.stores.postgres.client import address as postgres_address
 from calliope.stores.record import Selection, StoredRecord
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
+from tests.helpers.postgres import new_schema, own_server, url_of_schema
 from tests.integration.disturbing import check_once_and_in_order, pauses
 from tests.integration.postgres.statements import PATIENCE_SECONDS, of
-from tests.postgres import new_schema, own_server, url_of_schema
 
 pytestmark = pytest.mark.anyio
 

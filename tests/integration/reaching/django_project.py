@@ -20,7 +20,7 @@ from calliope import Journal
 from calliope.domain import Outbox, Projection, in_thread
 from calliope.domain.reacting.outages import is_outage
 from calliope.domain.sql_view import SqlView
-from tests.outboxes import Placed
+from tests.helpers.outboxes import Placed
 
 OUTBOX = Outbox(Placed)
 

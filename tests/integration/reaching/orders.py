@@ -1,8 +1,8 @@
 """A view of sold products, and the orders that fill it."""
 
 from calliope.domain import Projection
+from tests.helpers.outboxes import Placed
 from tests.integration.reaching.places import PATIENCE_SECONDS
-from tests.outboxes import Placed
 
 SOLD = "CREATE TABLE IF NOT EXISTS sold (n INTEGER PRIMARY KEY, note TEXT)"
 INSERT = "INSERT INTO sold VALUES (:n, '100%') -- a comment"

@@ -10,7 +10,7 @@ from typing import Any
 
 import psycopg2
 
-from tests.postgres import OwnServer, own_server
+from tests.helpers.postgres import OwnServer, own_server
 
 PATIENCE_SECONDS = 60
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from tests.helpers.pgbouncer import in_each_session, pgbouncer
 from tests.integration.reaching.parts import PARTS
 from tests.integration.reaching.places import Place
-from tests.pgbouncer import in_each_session, pgbouncer
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

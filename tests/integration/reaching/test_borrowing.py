@@ -23,9 +23,9 @@ from calliope import Journal
 from calliope.domain import OutboxError
 from calliope.domain.sql_view import SqlView
 from calliope.stores.postgres.client import takeover
+from tests.helpers.waiting import until
 from tests.integration.reaching.parts import OUTBOX, SOLD, WAYS, Placed, add, given, products, sales
 from tests.integration.reaching.places import PATIENCE_SECONDS, Place
-from tests.waiting import until
 
 psycopg = pytest.importorskip("psycopg")
 psycopg_pool = pytest.importorskip("psycopg_pool", "3.3")

@@ -6,9 +6,9 @@ import anyio
 import psycopg2
 import pytest
 
+from tests.helpers.waiting import until
 from tests.integration.reaching.parts import PARTS
 from tests.integration.reaching.places import Place
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("opened", PARTS.values(), ids=PARTS)]
 

@@ -18,11 +18,11 @@ from calliope.domain.projections.stored_view import StoredView
 from calliope.domain.sql_view import SqlView
 from calliope.domain.views.access import entry_reads
 from calliope.domain.views.engines import postgres_engines, postgres_pool
-from tests.counting_proxy import counting_proxy
+from tests.helpers.counting_proxy import counting_proxy
+from tests.helpers.waiting import until
 from tests.integration.reaching.orders import INSERT, SOLD, insert, order, sales, sell
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import PATIENCE_SECONDS, Place
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -19,7 +19,7 @@ from django.db import connection, transaction
 from django.test.utils import setup_databases
 from calliope import Journal, StorageError
 from calliope.domain.outbox import database
-from tests.outboxes import Outbox, Placed, numbers
+from tests.helpers.outboxes import Outbox, Placed, numbers
 
 settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "/absent/shop.db"}})
 django.setup()

@@ -13,9 +13,9 @@ from calliope.domain.reacting.outages import is_outage, is_postgres_away
 from calliope.domain.sql_view import SqlView
 from calliope.domain.views.engines.postgres_engines import postgres_engine
 from calliope.stores.postgres.client.drivers import Route
+from tests.helpers.waiting import until
 from tests.integration.reaching.parts import DRIVERS, OUTBOX, SOLD, Placed, sales
 from tests.integration.reaching.places import Place, sql
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

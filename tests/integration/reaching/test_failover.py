@@ -10,9 +10,9 @@ from sqlalchemy.pool import NullPool
 from calliope import Journal
 from calliope.domain import Outbox, Projection
 from calliope.domain.sql_view import SqlView
+from tests.helpers.waiting import until
 from tests.integration.reaching.parts import DRIVERS, Placed
 from tests.integration.reaching.places import PATIENCE_SECONDS, Place, pair_of_servers, sql
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

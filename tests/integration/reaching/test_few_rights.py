@@ -7,10 +7,10 @@ from sqlalchemy.exc import DBAPIError
 from calliope import Journal
 from calliope.domain import Projection, ProjectionParkedError
 from calliope.domain.sql_view import SqlView
+from tests.helpers.outboxes import Placed
+from tests.helpers.waiting import until
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import Place, sql
-from tests.outboxes import Placed
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.parametrize("driver", DRIVERS)]
 

@@ -14,12 +14,12 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain.sql_view import SqlView
 from calliope.stores.postgres.client import takeover
-from tests.counting_proxy import counting_proxy
-from tests.folders import temporary_files_in_memory
+from tests.helpers.counting_proxy import counting_proxy
+from tests.helpers.folders import temporary_files_in_memory
+from tests.helpers.postgres import OwnServer
+from tests.helpers.waiting import until
 from tests.integration.reaching.parts import DRIVERS, PARTS, SOLD, Part, given
 from tests.integration.reaching.places import PATIENCE_SECONDS, Pair, Place, pair_of_servers, sql
-from tests.postgres import OwnServer
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -182,7 +182,7 @@ async def test_a_view_gets_past_the_ping_of_a_connection_that_only_the_applicati
 @pytest.mark.soak
 async def test_behind_a_pooler_only_a_statement_on_the_old_primary_is_cut_off(own_pair):
     pair, door = own_pair, lead(own_pair.primary.folder.with_name("door"), own_pair.primary)
-    pgbouncer = import_module("tests.pgbouncer").pgbouncer
+    pgbouncer = import_module("tests.helpers.pgbouncer").pgbouncer
     with pgbouncer(f"postgresql://postgres@/postgres?host={door}", size=6) as url:
         # Their numbers of readers differ, so each has connections of its own.
         async with SqlView(url, SOLD, readers=2) as caught, SqlView(url, SOLD, readers=3) as spared:

@@ -8,11 +8,11 @@ import pytest
 from calliope import Journal, StorageError
 from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
+from tests.helpers.outboxes import Placed
+from tests.helpers.postgres import OwnServer, own_server
+from tests.helpers.waiting import until
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import sql
-from tests.outboxes import Placed
-from tests.postgres import OwnServer, own_server
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

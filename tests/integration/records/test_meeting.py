@@ -8,7 +8,7 @@ import pytest
 from replication import Node
 from replication.records import RecordNotFoundError, Records
 from replication.transports.memory import MemoryNetwork
-from tests import nats, postgres
+from tests.helpers import nats, postgres
 from tests.integration.records.workers import nats_url  # noqa: F401 - a fixture
 from tests.unit.replication.records.devices import QUICK, Device, Inspection
 

@@ -17,12 +17,12 @@ from calliope.synchronous import SyncJournal
 from replication.asgi import key_calls, shared_mirrors
 from replication.records import Records, RowsRefusedError
 from replication.spaces import Hub
-from tests import postgres
-from tests.asgi_server import ROOT
+from tests.helpers import postgres
+from tests.helpers.asgi_server import ROOT
+from tests.helpers.manual import programs_in
 from tests.integration.records.workers import MILL, declared
 from tests.integration.records.workers import nodes as nodes
 from tests.integration.records.workers import things as things
-from tests.manual import programs_in
 from tests.unit.replication.records.devices import DictTable, Inspection, Visited, visit, visits_in
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]

@@ -10,7 +10,7 @@ import pytest
 
 from replication.asgi import SharedNode
 from replication.records import StoredAs
-from tests import nats
+from tests.helpers import nats
 from tests.unit.replication.records.devices import Inspection, Part
 
 MILL = Inspection("Mühle", tags={"a"}, parts=[Part("valve", [1])], main=Part("pump", [2]), notes="loose")

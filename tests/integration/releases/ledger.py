@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
 
+from tests.helpers.waiting import eventually
 from tests.integration.releases.driver import Replica
-from tests.waiting import eventually
 
 
 @dataclass

@@ -13,8 +13,8 @@ import pytest
 from crdts import Json
 from replication import Node
 from replication.records import Records
+from tests.helpers.waiting import eventually
 from tests.integration.releases.driver import CLUSTER, PATIENCE_SECONDS, CommandError
-from tests.waiting import eventually
 
 pytestmark = [pytest.mark.soak, pytest.mark.releases("0.8.0")]
 

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = pytest.mark.releases("0.3.0")
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.helpers.waiting import eventually
 from tests.integration.releases.driver import CommandError, Replica, checked_out
-from tests.waiting import eventually
 
 pytestmark = pytest.mark.soak
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from tests.helpers.waiting import eventually
 from tests.integration.releases.driver import PATIENCE_SECONDS
-from tests.waiting import eventually
 
 pytestmark = pytest.mark.soak
 

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tests.waiting import eventually
+from tests.helpers.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 

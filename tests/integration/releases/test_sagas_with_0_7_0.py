@@ -16,10 +16,10 @@ from subprocess import PIPE, Popen
 import pytest
 
 from calliope import Journal
+from tests.helpers.postgres import new_schema, url_of_schema
+from tests.helpers.waiting import eventually
 from tests.integration.releases import saga_worker
 from tests.integration.releases.saga_worker import Ordered, Step
-from tests.postgres import new_schema, url_of_schema
-from tests.waiting import eventually
 
 pytestmark = [pytest.mark.soak, pytest.mark.releases("0.7.0", in_ci=["0.7.0"])]
 

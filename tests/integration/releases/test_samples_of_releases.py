@@ -10,11 +10,11 @@ import pytest
 from replication import wire
 from replication.engine.greeting import OUR_GREETING, common_version, greeting_in
 from tests.data.stored.write_release import CENTURY_SECONDS
+from tests.helpers.samples import STORED
+from tests.helpers.waiting import eventually
 from tests.integration.journals.sample_journals import nats_urls, postgres_urls, sqlite_urls
 from tests.integration.releases.driver import COMMITS
 from tests.integration.releases.ledger import Ledger
-from tests.samples import STORED
-from tests.waiting import eventually
 
 SAMPLES = {release: STORED / commit[:7] for release, commit in COMMITS.items()}
 

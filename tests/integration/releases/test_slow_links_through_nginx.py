@@ -17,6 +17,9 @@ from pathlib import Path
 import pytest
 import trustme
 
+from tests.helpers.narrow_link import NarrowLink, narrow_link
+from tests.helpers.nginx import nginx
+from tests.helpers.waiting import eventually
 from tests.integration.releases.backlogs import (
     BYTES_A_SECOND,
     DEFAULTS,
@@ -27,9 +30,6 @@ from tests.integration.releases.backlogs import (
     write_backlog,
 )
 from tests.integration.releases.driver import THIS_RELEASE, Replica, Site, site_in
-from tests.narrow_link import NarrowLink, narrow_link
-from tests.nginx import nginx
-from tests.waiting import eventually
 
 BACKLOG_BYTES = 100_000
 """Needs 40 seconds. 0.3.0 gave up after 15."""

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.helpers.waiting import eventually
 from tests.integration.releases.driver import CLUSTER, PATIENCE_SECONDS
-from tests.waiting import eventually
 
 pytestmark = [pytest.mark.soak, pytest.mark.releases("0.6.0")]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = [pytest.mark.slow, pytest.mark.releases("0.3.0")]
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.asgi_server import ROOT
+from tests.helpers.asgi_server import ROOT
 
 pytestmark = pytest.mark.slow
 

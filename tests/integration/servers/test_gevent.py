@@ -10,9 +10,9 @@ from http.client import HTTPConnection
 
 import pytest
 
-from tests.nats import new_journal, url_of_journal
-from tests.nats import server as nats_server
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.nats import new_journal, url_of_journal
+from tests.helpers.nats import server as nats_server
+from tests.helpers.postgres import new_schema, url_of_schema
 
 pytestmark = pytest.mark.slow
 

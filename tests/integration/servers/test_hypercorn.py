@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from tests.asgi_server import ROOT, WAITING_SECONDS, Server
+from tests.helpers.asgi_server import ROOT, WAITING_SECONDS, Server
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from django.middleware.gzip import GZipMiddleware
 
 from calliope import Source
 from calliope.web import feed, lifespan, mounted
-from tests.asgi_server import uvicorn
+from tests.helpers.asgi_server import uvicorn
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

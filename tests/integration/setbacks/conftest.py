@@ -9,8 +9,8 @@ import anyio
 import pytest
 
 from calliope import Journal
-from tests import nats, postgres
-from tests.folders import folder_in_memory
+from tests.helpers import nats, postgres
+from tests.helpers.folders import folder_in_memory
 
 
 @dataclass

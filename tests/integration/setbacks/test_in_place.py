@@ -11,12 +11,12 @@ from calliope.copying import copy_journal
 from calliope.domain import InMemory
 from calliope.inspection import remains_of
 from examples.demo.postgres_server import postgres_programs
+from tests.helpers.nats import new_journal, url_of_journal
+from tests.helpers.postgres import new_schema, url_of_schema
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought, buy, mails
 from tests.integration.setbacks.programs import items_of, listing
 from tests.integration.setbacks.saved_streams import saved_streams
-from tests.nats import new_journal, url_of_journal
-from tests.postgres import new_schema, url_of_schema
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

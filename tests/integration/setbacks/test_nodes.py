@@ -14,10 +14,10 @@ from calliope.stores.postgres import store as postgres_store
 from crdts import GCounter
 from examples.demo.postgres_server import postgres_programs
 from replication import Node
-from tests import nats, postgres
+from tests.helpers import nats, postgres
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought
 from tests.integration.setbacks.conftest import stop
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

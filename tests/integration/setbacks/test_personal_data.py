@@ -8,7 +8,7 @@ from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import wait_until_forgotten
 from calliope.personal import keyring
-from tests import postgres
+from tests.helpers import postgres
 from tests.integration.setbacks.programs import Enrolled, enrol
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])]

@@ -8,11 +8,11 @@ import pytest
 from calliope import Query
 from calliope.domain import DerivedStream
 from calliope.web import feed
-from tests import nats, postgres
+from tests.helpers import nats, postgres
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.setbacks.programs import next_message
 from tests.integration.web.feed_requests import request
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

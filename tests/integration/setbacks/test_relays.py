@@ -8,13 +8,13 @@ from calliope import Journal
 from calliope.domain import Outbox
 from calliope.domain.outbox.storing import Storing
 from calliope.domain.outbox.table import Table
-from tests import postgres
+from tests.helpers import postgres
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought
-from tests.waiting import until
 
 psycopg = pytest.importorskip("psycopg")
 
-from tests.pgbouncer import pgbouncer  # noqa: E402 - it needs psycopg
+from tests.helpers.pgbouncer import pgbouncer  # noqa: E402 - it needs psycopg
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])]
 

@@ -15,12 +15,12 @@ from calliope.events.bookmark import Bookmark
 from calliope.stores.postgres import standby
 from calliope.web import feed, feed_id
 from calliope.web.feed_ids import why_stale
-from tests import postgres
+from tests.helpers import postgres
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.setbacks.conftest import replace_files, stop
 from tests.integration.setbacks.programs import TABLE, items_of, listing, next_message
 from tests.integration.web.feed_requests import request
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("servers", [postgres], indirect=True, ids=["postgres"])]
 

@@ -11,10 +11,10 @@ from calliope.domain import AtLeastOnce, ForeignViewError, InMemory, JournalOffs
 from calliope.domain.projections import stored_view
 from calliope.domain.projections.lineage import Lineage
 from calliope.domain.sql_view import SqlView
-from tests import nats, postgres
+from tests.helpers import nats, postgres
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought, buy
 from tests.integration.setbacks.programs import TABLE, items_of, listing
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

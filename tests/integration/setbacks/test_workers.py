@@ -10,9 +10,9 @@ from calliope.domain import Every, Scheduler, in_thread
 from calliope.domain.reacting.leader_election import queued
 from calliope.flow import ManualClock
 from calliope.runtime.setbacks import SetbackError
-from tests import nats, postgres
+from tests.helpers import nats, postgres
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import buy
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

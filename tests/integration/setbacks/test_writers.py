@@ -20,8 +20,8 @@ from calliope.domain import (
     Timers,
 )
 from calliope.domain.outbox.relay import Relay
+from tests.helpers.waiting import until
 from tests.integration.backups.shop import Bought, buy
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -10,8 +10,8 @@ from calliope import event
 from calliope.personal import Personal
 from crdts import LWWMap
 from replication import Node
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE, add, items
-from tests.waiting import until
 
 
 @dataclass

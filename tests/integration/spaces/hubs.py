@@ -5,7 +5,7 @@ from pathlib import Path
 from crdts import ORSet
 from replication import Node, Settings
 from replication.spaces import Hub
-from tests.waiting import until
+from tests.helpers.waiting import until
 
 QUICK = Settings(gossip_interval_seconds=0.05)
 PATIENCE = 60.0

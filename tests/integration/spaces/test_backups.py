@@ -21,9 +21,9 @@ from replication.spaces import (
     restore_space,
 )
 from replication.spaces.backups import saving
+from tests.helpers.samples import for_each_sample
 from tests.integration.spaces.customers import add_guests, addresses, write
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in, items, items_at, told
-from tests.samples import for_each_sample
 
 pytestmark = pytest.mark.anyio
 

@@ -13,9 +13,9 @@ from replication.errors import PeerRefusedError
 from replication.spaces import Reader, Registry, SpaceError, back_up_hub, move_in, move_out, restore_hub, restore_space
 from replication.spaces.folder import Folder
 from replication.spaces.tables import PAUSES
+from tests.helpers.samples import STORED
 from tests.integration.spaces.customers import add_guests
 from tests.integration.spaces.hubs import PATIENCE, admitted, device, hub_in, told
-from tests.samples import STORED
 
 pytestmark = pytest.mark.anyio
 

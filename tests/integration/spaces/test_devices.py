@@ -15,6 +15,7 @@ from replication.engine.greeting import OUR_GREETING
 from replication.errors import ConnectionLostError
 from replication.spaces import Device, Reader, SpaceError
 from replication.transports.websocket import WebSocketTransport
+from tests.helpers.waiting import until
 from tests.integration.spaces.customers import Visit, visits
 from tests.integration.spaces.hubs import (
     PATIENCE,
@@ -28,7 +29,6 @@ from tests.integration.spaces.hubs import (
     items_at,
     told,
 )
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -5,8 +5,8 @@ import shutil
 import pytest
 
 from replication import WriteRefusedError
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import add, admitted, device, hub_in
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -9,8 +9,8 @@ import pytest
 
 from calliope import StorageError
 from replication.spaces import Registry, SpaceUnavailableError
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import add, admitted, hub_in, items_at
-from tests.waiting import until
 
 pytestmark = [
     pytest.mark.anyio,

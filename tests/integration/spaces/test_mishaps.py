@@ -22,9 +22,9 @@ from replication.http_api.guard.paths import HIDDEN_FOLDER, hide_paths, without_
 from replication.restarts import restores
 from replication.spaces import back_up_hub, health, move_out, open_spaces, restore_space
 from replication.spaces.backups import placing
+from tests.helpers.waiting import until
 from tests.integration.spaces.hub_requests import asked, command, metrics, probes
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in, items_at
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

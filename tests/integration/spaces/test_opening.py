@@ -18,8 +18,8 @@ from calliope.domain import Complete, Once, Process, ProcessManager, Scheduler, 
 from crdts import LWWMap
 from replication.spaces import Hub, Registry, SpaceError, SpaceUnavailableError
 from replication.spaces.due import next_work
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in, items, items_at, told
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -12,8 +12,8 @@ from calliope.domain import InMemory, Projection, Receptor, Send, Timers
 from calliope.domain.reacting.leader_election import Turn
 from calliope.domain.reacting.partitions import Division
 from replication.spaces import Registry, SpaceUnavailableError, open_spaces
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in, items_at
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

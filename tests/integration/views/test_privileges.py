@@ -5,8 +5,8 @@ from sqlalchemy import make_url
 from sqlalchemy.exc import DBAPIError
 
 from calliope.domain import ProjectionError
+from tests.helpers.postgres import new_schema
 from tests.integration.views.shop import NARROWER, SALE, WIDER, on_postgres
-from tests.postgres import new_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, on_postgres]
 

@@ -12,9 +12,9 @@ from sqlalchemy.exc import ProgrammingError
 from calliope import Journal
 from calliope.domain import Projection, SqlView
 from calliope.personal import Personal
+from tests.helpers.postgres import new_schema
+from tests.helpers.waiting import until
 from tests.integration.views.shop import SALE, WIDER, insert, on_postgres, on_sqlite
-from tests.postgres import new_schema
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import httpx2
 import psutil
 
-from tests.asgi_server import WAITING_SECONDS, uvicorn
+from tests.helpers.asgi_server import WAITING_SECONDS, uvicorn
 
 APPLICATION = "tests.integration.web.node_services:app"
 TOKEN = "0123456789abcdef0123456789abcdef"

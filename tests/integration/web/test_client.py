@@ -14,9 +14,9 @@ from calliope.web.client import client_source
 from replication import Node
 from replication.http_api import Access, application, serving
 from replication.http_api.server import answer, serving_application
+from tests.helpers.older_project import ROOT, pip
 from tests.integration.spaces.hubs import PATIENCE, add, admitted, device, hub_in
 from tests.integration.web.node_clients import API, TOKEN, service
-from tests.older_project import ROOT, pip
 
 on_asyncio = pytest.mark.event_loops("asyncio")
 

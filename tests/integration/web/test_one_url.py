@@ -13,7 +13,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from calliope import Journal, JournalFormatError
 from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
-from tests.postgres import new_schema
+from tests.helpers.postgres import new_schema
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -15,7 +15,7 @@ import pytest
 from replication import Node
 from replication.core.snapshots.progress import SnapshotProgress
 from replication.http_api.server import serving
-from tests.nginx import nginx
+from tests.helpers.nginx import nginx
 from tests.unit.replication.http_api.http_nodes import two_apis
 from tests.unit.replication.http_api.responses import next_element
 

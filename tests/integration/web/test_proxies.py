@@ -22,7 +22,7 @@ from replication import Node
 from replication.http_api.server import application
 from tests.acceptance import browser
 from tests.acceptance.browser import expect, opened_page
-from tests.nginx import nginx
+from tests.helpers.nginx import nginx
 
 PATIENCE_SECONDS = 60.0
 

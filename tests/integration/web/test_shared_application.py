@@ -16,9 +16,9 @@ from yarl import URL
 from crdts import ORSet
 from replication.asgi import SharedNode
 from replication.asgi.election import private_socket
-from tests.asgi_server import WAITING_SECONDS, uvicorn
-from tests.nginx import nginx
-from tests.waiting import until
+from tests.helpers.asgi_server import WAITING_SECONDS, uvicorn
+from tests.helpers.nginx import nginx
+from tests.helpers.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -6,8 +6,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from tests.helpers.postgres import new_schema
 from tests.integration.web.node_clients import API, contents, kill_worker_of_node, order, service
-from tests.postgres import new_schema
 
 
 @pytest.mark.parametrize(

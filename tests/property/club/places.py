@@ -11,8 +11,8 @@ from calliope.domain.views.engines.postgres import schema_beside
 from calliope.personal.key_file import KeyFile
 from calliope.personal.key_store import KeyStore
 from calliope.personal.postgres_keys import PostgresKeys
-from tests import postgres
-from tests.folders import folder_in_memory
+from tests.helpers import postgres
+from tests.helpers.folders import folder_in_memory
 
 
 class Files:

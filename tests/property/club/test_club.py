@@ -5,11 +5,11 @@ from functools import partial
 
 import pytest
 
+from tests.helpers.scale import scaled
 from tests.property.club.interruptions import interruptible
 from tests.property.club.places import Schemas
 from tests.property.club.rules import ClubStory
 from tests.property.machines import run_machine
-from tests.scale import scaled
 
 
 @pytest.fixture(autouse=True)

@@ -19,8 +19,8 @@ from calliope import (
     Source,
     StreamSummary,
 )
-from tests import nats, postgres
-from tests.folders import folder_in_memory
+from tests.helpers import nats, postgres
+from tests.helpers.folders import folder_in_memory
 from tests.property.choices import or_none
 from tests.property.journal.model import (
     STREAM_IDS,

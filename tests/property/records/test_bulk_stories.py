@@ -19,7 +19,7 @@ from crdts.across_types.first_updates import Filling, first_operations
 from replication.keys import key_space
 from replication.keys.states.key_state import KeyState
 from replication.keys.writes.joint_updates import KeyUpdate
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 from tests.unit.replication.keys.replicators import running, send
 
 pytestmark = pytest.mark.slow

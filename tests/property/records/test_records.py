@@ -12,8 +12,8 @@ from replication.operation.confirmations import Confirmations
 from replication.records import form
 from replication.records.local.table_copy import TableCopy
 from replication.records.unknown import Origin
+from tests.helpers.scale import FULL, scaled
 from tests.property.records.story import tell
-from tests.scale import FULL, scaled
 
 QUICK_SEEDS = range(2, 6)
 SOAK_SEEDS = 200

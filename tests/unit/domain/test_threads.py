@@ -5,8 +5,8 @@ import anyio
 import pytest
 
 from calliope.domain import AtLeastOnce, JournalOffsets, Once, Projection, Scheduler, in_thread
-from tests.outboxes import Placed
-from tests.waiting import until
+from tests.helpers.outboxes import Placed
+from tests.helpers.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -30,7 +30,7 @@ from calliope.domain import (
 from calliope.domain.projections.lineage import Lineage
 from calliope.domain.sql_view import SqlView
 from calliope.retention.snapshots.stream import snapshots_id
-from tests.postgres import new_schema, url_of_schema
+from tests.helpers.postgres import new_schema, url_of_schema
 from tests.unit.calliope.replicas import exchange
 from tests.unit.domain.unknown_events import (
     LOCKED,

@@ -11,6 +11,7 @@ from calliope.domain.projections import upkeep
 from calliope.domain.projections.lineage import Lineage
 from calliope.domain.sql_view import SqlView
 from calliope.retention.snapshots.stream import snapshots_id
+from tests.helpers.waiting import until
 from tests.unit.domain.unknown_events import (
     LOCKED,
     NOTES,
@@ -24,7 +25,6 @@ from tests.unit.domain.unknown_events import (
     two,
     write,
 )
-from tests.waiting import until
 
 __all__ = ["two"]
 

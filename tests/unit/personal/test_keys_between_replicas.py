@@ -15,10 +15,10 @@ from calliope.shared_keys import shared_keys
 from calliope.shared_keys.events import KeysWanted, PeopleForgotten, StoredKeyEvent, new_key, person_of
 from calliope.shared_keys.stream import STREAM_ID, WRITER_PREFIX, replica_id_of
 from replication.commands.application import application
+from tests.helpers.waiting import until
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered
 from tests.unit.personal.replicas import PATIENCE, agree, emails, envelopes, people
 from tests.unit.personal.welcoming import WELCOMING, Reminded, Welcome
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -7,9 +7,9 @@ import pytest
 from calliope.copying import back_up, restore
 from replication.personal import lost_notices
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.waiting import until
 from tests.unit.personal.people import ADA, Registered
 from tests.unit.personal.replicas import PATIENCE, Cluster, emails, people
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

@@ -8,7 +8,7 @@ from calliope.inspection import remains_of
 from calliope.personal.snapshots import DROPPED
 from calliope.shared_keys.events import PeopleForgotten
 from tests.data.stored.write_erasure_records import WRITTEN_AT
-from tests.samples import STORED, for_each_sample
+from tests.helpers.samples import STORED, for_each_sample
 from tests.unit.personal.people import GRACE, Happened, MessageSent, Registered, opened
 
 

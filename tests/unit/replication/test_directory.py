@@ -14,7 +14,7 @@ from replication.connections.directory import (
     SERVICE_TYPE,
     Directory,
 )
-from tests.announcements import FOREVER, SRV, TXT, A, response, service
+from tests.helpers.announcements import FOREVER, SRV, TXT, A, response, service
 
 
 @pytest.fixture

@@ -22,10 +22,10 @@ from calliope.domain import (
 )
 from calliope.domain.reacting import following
 from calliope.domain.reacting.following import Checkpoint
+from tests.helpers.waiting import until
 from tests.unit.domain.processes.billing import CHECKPOINT, Bill, Office, Ordered, bill
 from tests.unit.domain.scheduling import MINUTE, START, World
 from tests.unit.retention.journals import DAY, Site, numbers, stored, write
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

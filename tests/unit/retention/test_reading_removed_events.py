@@ -7,8 +7,8 @@ from calliope import ArchiveError, Journal, UntypedEvent
 from calliope.copying import CopyError, CopyRefusedError, copy_journal
 from calliope.errors import EventsRemovedError
 from calliope.testing.removal_contract import removing
+from tests.helpers.waiting import until
 from tests.unit.retention.journals import Site, numbers, read, write
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

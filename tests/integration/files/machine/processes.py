@@ -14,9 +14,9 @@ from typing import Any, Self
 from replication import Node
 from replication.records import Collection, File, Records
 from replication.spaces import Hub
+from tests.helpers.ports import reserved_port
 from tests.integration.forkserver import FORKING
 from tests.integration.releases.driver import PATIENCE_SECONDS, CommandError
-from tests.ports import reserved_port
 
 SPACE = "acme"
 

@@ -11,10 +11,10 @@ from random import Random
 
 from replication import Settings
 from replication.records import File
+from tests.helpers.waiting import eventually
 from tests.integration.files.machine import commands
 from tests.integration.files.machine.processes import Process, Site, sync
 from tests.integration.releases.driver import PATIENCE_SECONDS
-from tests.waiting import eventually
 
 SETTINGS = Settings(gossip_interval_seconds=0.2)
 

@@ -9,10 +9,10 @@ from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope.domain import Projection, ProjectionParkedError, SqlView
+from tests.helpers.outboxes import Placed
 from tests.integration.reaching.batches.parts import CONFLICT, Sale, in_sqlite, numbers
 from tests.integration.reaching.orders import INSERT, SOLD, UPDATE, insert, order, sales
 from tests.integration.reaching.parts import DRIVERS
-from tests.outboxes import Placed
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

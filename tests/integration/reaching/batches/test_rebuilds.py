@@ -6,10 +6,10 @@ import pytest
 from sqlalchemy import text
 
 from calliope.domain import Projection, ProjectionParkedError, SqlView
+from tests.helpers.outboxes import Placed
 from tests.integration.reaching.batches.parts import Sale, numbers
 from tests.integration.reaching.orders import INSERT, insert, order, sales
 from tests.integration.reaching.parts import DRIVERS
-from tests.outboxes import Placed
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

@@ -10,9 +10,9 @@ from sqlalchemy.exc import InvalidRequestError
 
 from calliope.domain import Projection, ProjectionParkedError, SqlView
 from calliope.flow import Backoff
+from tests.helpers.outboxes import Placed
 from tests.integration.reaching.batches.parts import Sale, in_sqlite, numbers
 from tests.integration.reaching.orders import INSERT, insert, order, sales
-from tests.outboxes import Placed
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

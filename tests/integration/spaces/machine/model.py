@@ -6,9 +6,9 @@ from pathlib import Path
 
 from replication import Node
 from replication.spaces import Reader
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import items
 from tests.integration.spaces.machine.processes import SETTINGS, HubProcess, Route
-from tests.waiting import until
 
 
 @dataclass(eq=False)

@@ -15,9 +15,9 @@ from crdts import GCounter, LWWRegister, VersionVector
 from replication import Node, Replicator
 from replication import node as node_module
 from replication.spaces import Hub, Registry, open_spaces
+from tests.helpers.waiting import until
 from tests.integration.forkserver import FORKING
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, hub_in, items
-from tests.waiting import until
 
 SETTINGS = replace(QUICK, suspect_after_seconds=0.9)
 

@@ -18,6 +18,7 @@ import anyio
 from calliope.personal import Personal
 from replication.spaces import back_up_hub, move_in, move_out, restore_hub, restore_space
 from replication.spaces.backups.manifest import backups_in
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE
 from tests.integration.spaces.machine.model import Customer, Device
 from tests.integration.spaces.machine.processes import (
@@ -29,7 +30,6 @@ from tests.integration.spaces.machine.processes import (
     log_bytes,
     write,
 )
-from tests.waiting import until
 
 WEIGHTS = {
     "write": 5,

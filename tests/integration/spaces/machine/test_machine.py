@@ -9,9 +9,9 @@ import pytest
 
 from calliope.flow.operators.retrying import Backoff
 from replication.connections.links import Links
+from tests.helpers.scale import scaled
 from tests.integration.spaces.machine.processes import SHORT_LOG_REPLICATOR
 from tests.integration.spaces.machine.story import Story
-from tests.scale import scaled
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak]
 

@@ -7,8 +7,8 @@ import pytest
 
 from replication.core.forks.checksums import FACT_PREFIX
 from replication.engine import engine, write_queue
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -13,9 +13,9 @@ from crdts import VersionVector
 from replication import Node, QuorumTimeoutError, wire
 from replication.operation import syncing
 from replication.spaces import Reader, Registry, open_spaces, reception, restores, triage
+from tests.helpers.waiting import until
 from tests.integration.spaces.customers import asleep, is_told_to_wait, shows
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in, items_at, told
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 

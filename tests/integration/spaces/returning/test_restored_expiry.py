@@ -10,9 +10,9 @@ import pytest
 from crdts import GCounter
 from replication import UnconfirmedExpiryError
 from replication.spaces import Registry
+from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE
 from tests.integration.spaces.sites import Site
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -12,7 +12,7 @@ from calliope import Journal, JournalClosedError
 from crdts import GCounter
 from replication import Node, SyncStatus
 from replication.spaces import Hub
-from tests.ports import reserved_port
+from tests.helpers.ports import reserved_port
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

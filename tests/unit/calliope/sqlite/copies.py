@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.other_program import other_program
+from tests.helpers.other_program import other_program
 
 LITESTREAM = """
 CREATE TABLE IF NOT EXISTS _litestream_seq (id INTEGER PRIMARY KEY, seq INTEGER);

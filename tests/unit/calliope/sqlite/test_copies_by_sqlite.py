@@ -9,7 +9,7 @@ import pytest
 from calliope import CorruptJournalError, Journal, UntypedEvent
 from calliope.stores.sqlite.files.page import PAGE_BYTES, is_sealed
 from calliope.verification import verify_journal
-from tests.other_program import other_program
+from tests.helpers.other_program import other_program
 from tests.unit.calliope.sqlite.copies import COPYING, LITESTREAM, litestream
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]

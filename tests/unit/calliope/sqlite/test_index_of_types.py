@@ -18,7 +18,7 @@ from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.search import blocks, by_type, seeking
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
-from tests.by_type import (
+from tests.helpers.by_type import (
     PART,
     RARE_PLACES,
     RARE_TYPE,

@@ -18,7 +18,7 @@ from calliope.stores.sqlite.removal import gaps, steps
 from calliope.stores.sqlite.search import blocks
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
-from tests.other_program import other_program
+from tests.helpers.other_program import other_program
 from tests.unit.calliope.sqlite.copies import COPYING, LITESTREAM
 from tests.unit.calliope.sqlite.damaged_journals import damages_of, execute, flip
 from tests.unit.calliope.sqlite.journal_files import format_of, opened, write

@@ -16,9 +16,9 @@ from calliope.stores.replica.log_state import new_log_id
 from calliope.stores.sqlite.connection import connected
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.stores.sqlite.sessions import SESSIONS, SESSIONS_MAX, session_at
-from tests.outboxes import Placed
+from tests.helpers.outboxes import Placed
+from tests.helpers.waiting import until
 from tests.unit.calliope.sqlite.journal_files import copy_with_backup_api, count_of, delete_all, persist
-from tests.waiting import until
 
 pytestmark = [
     pytest.mark.anyio,

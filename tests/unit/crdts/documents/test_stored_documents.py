@@ -10,7 +10,7 @@ from replication.records import form
 from replication.records.fields import fields_of
 from tests.data.stored.write_atomic_values import Route
 from tests.data.stored.write_json_documents import DEFAULTS, SAMPLE, Plan, samples
-from tests.samples import for_each_sample
+from tests.helpers.samples import for_each_sample
 
 STORED = json.loads(SAMPLE.read_text())
 OPERATIONS = [Operation.from_bytes(bytes.fromhex(each)) for each in STORED["Json"]["operations"]]

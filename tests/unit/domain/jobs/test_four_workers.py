@@ -18,7 +18,7 @@ from calliope.domain.jobs.events import JobStarted
 from calliope.domain.jobs.work import RESUMPTIONS_MAX
 from calliope.inspection.jobs import failures_of, retry_run
 from calliope.runtime.instants import datetime_of
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 from tests.unit.domain.processes.payments import Paid, World
 from tests.unit.domain.processes.workers import Workers
 from tests.unit.domain.scheduling import MINUTE, START, UnreliableWorld, rest

@@ -16,8 +16,8 @@ from calliope.domain.jobs.events import JobCall, RepeatedRun
 from calliope.domain.jobs.work import RESUMPTIONS_MAX
 from calliope.errors import CalliopeError
 from calliope.inspection.jobs import failures_of, retry_run
+from tests.helpers.waiting import until
 from tests.unit.domain.scheduling import MINUTE, START, UnreliableWorld, rest
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.outboxes import Shop
+from tests.helpers.outboxes import Shop
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 
 from calliope.domain import Outbox
 from calliope.errors import StorageError
-from tests.outboxes import Placed
+from tests.helpers.outboxes import Placed
 
 TABLE = "CREATE TABLE IF NOT EXISTS t (n)"
 

@@ -8,7 +8,7 @@ from calliope import EventEncodingError, Journal, event, with_metadata
 from calliope.domain import Outbox, OutboxError
 from calliope.errors import KeyStoreError
 from calliope.inspection import remains_of
-from tests.outboxes import Placed, Registered, Shop, numbers
+from tests.helpers.outboxes import Placed, Registered, Shop, numbers
 
 pytestmark = pytest.mark.anyio
 

@@ -10,7 +10,7 @@ from calliope import Journal
 from calliope.domain import OutboxError
 from calliope.domain.outbox import journals
 from calliope.domain.outbox.waiting import WaitingEvent
-from tests.outboxes import Placed, Registered, Shop, numbers
+from tests.helpers.outboxes import Placed, Registered, Shop, numbers
 
 pytestmark = pytest.mark.anyio
 

@@ -23,7 +23,7 @@ from calliope.domain.projections.errors import OffsetMovedError
 from calliope.domain.sql_view import SqlView
 from calliope.stores.sqlite.files.open_file import OpenFile
 from calliope.testing import ManualClock
-from tests.outboxes import Placed
+from tests.helpers.outboxes import Placed
 from tests.unit.domain.outbox.shops import TABLE, add_with, database_with, shop_at
 
 pytestmark = [

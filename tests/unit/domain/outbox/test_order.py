@@ -3,7 +3,7 @@
 import pytest
 
 from calliope.domain import Outbox, OutboxError
-from tests.outboxes import Placed, Shop, in_journal
+from tests.helpers.outboxes import Placed, Shop, in_journal
 from tests.unit.domain.outbox.shops import interrupted
 
 pytestmark = pytest.mark.anyio

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from calliope.domain import Outbox
-from tests.outboxes import Placed
+from tests.helpers.outboxes import Placed
 from tests.unit.domain.outbox.shops import add_with, shop_at
 
 

@@ -12,11 +12,11 @@ from calliope.domain import OutboxError
 from calliope.domain.outbox import table
 from calliope.domain.reacting import leader_election
 from calliope.streams.event_stream import system_clock
-from tests.outboxes import Placed, Registered, Shop, numbers
-from tests.samples import for_each_sample
+from tests.helpers.outboxes import Placed, Registered, Shop, numbers
+from tests.helpers.samples import for_each_sample
+from tests.helpers.waiting import until
 from tests.unit.domain.away import AwayStore, journal_on
 from tests.unit.domain.outbox.shops import interrupted
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

@@ -12,8 +12,8 @@ from calliope import Journal
 from calliope.domain import OutboxError
 from calliope.retention.ledger import change_ledger
 from calliope.stores import notes
-from tests.outboxes import Placed, Shop, numbers
-from tests.samples import STORED
+from tests.helpers.outboxes import Placed, Shop, numbers
+from tests.helpers.samples import STORED
 from tests.unit.domain.outbox.shops import interrupted
 
 pytestmark = pytest.mark.anyio

@@ -6,10 +6,10 @@ from calliope import Journal
 from calliope.domain import ParkedEvents, PartitionsError, Receptor, Send
 from calliope.domain.reacting.following import Checkpoint, save_checkpoint
 from calliope.inspection.followers import followers_of
+from tests.helpers.waiting import until
 from tests.unit.domain.processes.billing import Bill
 from tests.unit.domain.projections.of_numbers import Counted
 from tests.unit.domain.projections.partitions import count, damage_the_second_of_eight
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

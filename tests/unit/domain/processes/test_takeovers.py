@@ -13,7 +13,7 @@ from calliope import Journal, StorageError
 from calliope.domain import ParkedEvents
 from calliope.domain.reacting import workers as worker_notes
 from calliope.testing import ManualClock
-from tests.scale import scaled
+from tests.helpers.scale import scaled
 from tests.unit.domain.processes.payments import Notify, Paid, Refused, World
 from tests.unit.domain.processes.workers import TAKEOVER_SECONDS, Workers
 

@@ -25,9 +25,9 @@ from calliope.flow import ManualClock
 from calliope.inspection.erasures import give_up_view, unfinished_views
 from calliope.inspection.followers import followers_of
 from calliope.personal import Personal
+from tests.helpers.waiting import until
 from tests.unit.domain.projections.of_numbers import Failing
 from tests.unit.domain.projections.partitions import STREAMS, count, damage_the_second_of_eight, mails
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

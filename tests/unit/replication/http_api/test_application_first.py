@@ -11,7 +11,7 @@ from calliope.domain.reacting.following import Checkpoint
 from calliope.inspection import activity, process_list
 from replication.http_api.page import event_routes, process_routes
 from replication.http_api.server import Access, Rights, Token
-from tests.outboxes import Shop
+from tests.helpers.outboxes import Shop
 from tests.unit.domain.inspected import DEADLINE, MORNING, Ordered, Paid, persist, record
 from tests.unit.replication.http_api.responses import TOKEN, page_of
 

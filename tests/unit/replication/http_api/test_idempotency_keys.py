@@ -8,8 +8,8 @@ import pytest
 from calliope import UntypedEvent
 from replication import Node
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.waiting import until
 from tests.unit.replication.http_api.http_nodes import api, api_of, node_of
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

@@ -11,10 +11,10 @@ from crdts import GCounter, ORMap, ORSet
 from replication import KeyChange
 from replication.keys.following import key_changes, mirror
 from replication.keys.states.key_state import KeyState
+from tests.helpers.waiting import until
 from tests.unit.replication.keys.bids import BIDS, NAME, release, use_releases
 from tests.unit.replication.keys.copies import UNREADABLE, Copy
 from tests.unit.replication.keys.replicators import FaultyStore, Running, new_store, running, send
-from tests.waiting import until
 
 pytestmark = pytest.mark.anyio
 

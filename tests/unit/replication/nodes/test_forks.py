@@ -15,8 +15,8 @@ from replication.core.forks.checksums import Checksums
 from replication.core.settings import Settings
 from replication.http_api.server import serving
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.waiting import until
 from tests.unit.replication.nodes.restoring import Noted
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

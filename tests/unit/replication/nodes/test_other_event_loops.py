@@ -17,7 +17,7 @@ from replication import Node
 from replication.keys.version_token import VersionToken
 from replication.records import Records
 from replication.transports.memory import MemoryNetwork
-from tests.waiting import PATIENCE_SECONDS, until
+from tests.helpers.waiting import PATIENCE_SECONDS, until
 
 
 @dataclass

@@ -10,7 +10,7 @@ from replication.core.messages import Digest, Row
 from replication.engine.greeting import OUR_GREETING
 from replication.errors import ConnectionLostError
 from replication.transports.memory import MemoryNetwork
-from tests.waiting import until
+from tests.helpers.waiting import until
 
 pytestmark = pytest.mark.anyio
 

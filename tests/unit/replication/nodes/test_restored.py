@@ -11,8 +11,8 @@ from calliope.stores.replica import memory_marks
 from crdts import PNCounter
 from replication import Node
 from replication.transports.memory import MemoryNetwork
-from tests.marks import lose_all_marks, reboot
-from tests.other_program import other_program
+from tests.helpers.marks import lose_all_marks, reboot
+from tests.helpers.other_program import other_program
 from tests.unit.replication.nodes.restoring import Noted, copied, walk_on
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]

@@ -10,7 +10,7 @@ import pytest
 from crdts import BoundedCounter, GCounter, InsufficientRightsError, ORMap
 from replication import Node
 from replication.transports.memory import MemoryNetwork
-from tests.marks import lose_all_marks
+from tests.helpers.marks import lose_all_marks
 from tests.unit.replication.nodes.restoring import copied
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]

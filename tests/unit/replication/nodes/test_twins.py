@@ -11,8 +11,8 @@ from replication import Node
 from replication.commands.status import _lines
 from replication.engine.twins import REPORTED_SECONDS, Twins
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.waiting import until
 from tests.unit.replication.http_api.http_nodes import api_of
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

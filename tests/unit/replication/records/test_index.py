@@ -25,7 +25,7 @@ from replication.records.sql.index_file import IndexFile
 from replication.records.sql.table import Table
 from replication.transports.memory import MemoryNetwork
 from tests.data.stored import write_records
-from tests.samples import for_each_sample
+from tests.helpers.samples import for_each_sample
 from tests.unit.replication.records.devices import Inspection, alone, key_of
 
 pytestmark = pytest.mark.anyio

@@ -9,8 +9,8 @@ import anyio
 import pytest
 
 from replication import QuorumTimeoutError, Settings
+from tests.helpers.waiting import until
 from tests.unit.replication.nodes.operation.clusters import add, elements, in_virtual_time, removed
-from tests.waiting import until
 
 PAGE = Path(__file__).parents[5] / "docs" / "production" / "containers.md"
 

@@ -8,9 +8,9 @@ from calliope.stores.memory import MemoryStore
 from crdts import GCounter
 from replication import Node, Settings
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.waiting import until
 from tests.unit.replication.http_api.http_nodes import api, api_of
 from tests.unit.replication.nodes.operation.operators import status_of
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 

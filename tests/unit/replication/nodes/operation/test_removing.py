@@ -5,8 +5,8 @@ import pytest
 from calliope.inspection import remains_of
 from crdts import GCounter
 from replication import Node
+from tests.helpers.waiting import until
 from tests.unit.replication.http_api.http_nodes import api_of, two_apis
-from tests.waiting import until
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

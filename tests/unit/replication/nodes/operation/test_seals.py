@@ -11,11 +11,11 @@ from crdts import GCounter, ORSet
 from replication import HandoverError, Node, Replicator, Settings
 from replication.keys.names import SEALS
 from replication.transports.memory import MemoryNetwork
-from tests.samples import for_each_sample
+from tests.helpers.samples import for_each_sample
+from tests.helpers.waiting import until
 from tests.unit.personal.people import ADA, Registered
 from tests.unit.personal.replicas import emails, people
 from tests.unit.replication.nodes.operation.clusters import add, elements, in_virtual_time, removed, stored_keys
-from tests.waiting import until
 
 
 @pytest.fixture

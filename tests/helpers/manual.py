@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def programs_in(page: str) -> list[str]:
-    text = (Path(__file__).parent.parent / page).read_text(encoding="utf-8")
+    text = (Path(__file__).parents[2] / page).read_text(encoding="utf-8")
     programs = re.findall(r"^```python[^\n]*\n(.*?)^```", text, re.DOTALL | re.MULTILINE)
     assert programs
     return programs

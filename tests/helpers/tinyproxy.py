@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.ports import reserved_port
+from tests.helpers.ports import reserved_port
 
 STARTING_SECONDS = 60.0
 

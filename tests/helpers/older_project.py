@@ -6,7 +6,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 
 EXTRAS = "sql,cli,testing"
 """What the manual names for views and outboxes, for the command and for tests."""

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-STORED = Path(__file__).parent / "data" / "stored"
+STORED = Path(__file__).parents[1] / "data" / "stored"
 
 
 def for_each_sample(pattern: str) -> pytest.MarkDecorator:

@@ -24,7 +24,7 @@ TAKING_TURNS = {
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--variants", choices=["all", "selected"], default="all", help="see tests/selection.py")
+    parser.addoption("--variants", choices=["all", "selected"], default="all", help="see tests/helpers/selection.py")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -24,8 +24,8 @@ from typing import Any
 
 from calliope import Journal
 from calliope.stores.nats import NatsStore
-from tests.switchboard import Switchboard, switchboard
-from tests.waiting import block_until
+from tests.helpers.switchboard import Switchboard, switchboard
+from tests.helpers.waiting import block_until
 
 PATIENCE_SECONDS = 120.0
 """How long a server may take to start before it counts as stuck."""

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from tests.scale import FULL
+from tests.helpers.scale import FULL
 
 SECONDS = float(os.environ.get("CALLIOPE_TEST_HANG_SECONDS", "600"))
 """Far more than any test needs. A long test gets three times as much."""

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 ONLY_ASYNCIO = [
-    Path(__file__).parent / "integration" / name
+    Path(__file__).parents[1] / "integration" / name
     for name in ("backups", "nats", "outbox", "postgres", "reaching", "setbacks", "spaces", "views")
 ]
 

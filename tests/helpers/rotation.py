@@ -33,7 +33,7 @@ DAY_SECONDS = 24 * 3600
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parts = [str(number) for number in range(1, PARTS + 1)]
-    parser.addoption("--part", choices=["latest", *parts], help="which heavy tests run; see tests/rotation.py")
+    parser.addoption("--part", choices=["latest", *parts], help="which heavy tests run; see tests/helpers/rotation.py")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import trustme
 
-from tests.ports import reserved_port
+from tests.helpers.ports import reserved_port
 
 STARTING_SECONDS = 60.0
 

@@ -31,10 +31,10 @@ from benchmarks import (
     service,
     text_traces,
 )
-from benchmarks.rendering import show, summary
-from benchmarks.setting import Setting
-from benchmarks.table import Benchmark, Table
-from benchmarks.time_limit import time_limit
+from benchmarks.helpers.rendering import show, summary
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import Benchmark, Table
+from benchmarks.helpers.time_limit import time_limit
 
 LIMIT_SECONDS = 360.0
 """A table that takes longer than this fails."""

@@ -10,8 +10,8 @@ from typing import Annotated
 
 from hypothesis import strategies as st
 
-from benchmarks.setting import Setting
-from benchmarks.table import Contender, Table, Unit, compare
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import Contender, Table, Unit, compare
 from calliope.domain import Decider, InMemory, Projection, Rejection, Repository, Timers, all_stand
 from crdts import PNCounter
 from replication.records import Records

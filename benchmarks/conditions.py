@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from functools import partial
 from statistics import median
 
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
 from benchmarks.journal import CALLERS
 from benchmarks.peers import installed
-from benchmarks.setting import Setting
-from benchmarks.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
 from calliope import Condition, Journal, Query, UntypedEvent, event
 from calliope.stores.record import encode_plain
 from tests.helpers.postgres import new_schema, server, url_of_schema

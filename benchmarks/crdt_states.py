@@ -3,10 +3,10 @@
 from collections.abc import Callable, Iterable
 
 from benchmarks.crdts import beside_peers, strings
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.stopwatch import memory, milliseconds
+from benchmarks.helpers.table import BYTES, MILLISECONDS, Benchmark, Contender, Table, compare
 from benchmarks.peers import CrdtDocument, CrdtPeer, crdt_peers
-from benchmarks.setting import Setting
-from benchmarks.stopwatch import memory, milliseconds
-from benchmarks.table import BYTES, MILLISECONDS, Benchmark, Contender, Table, compare
 from crdts import GCounter, ORSet
 
 

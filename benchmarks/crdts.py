@@ -3,11 +3,10 @@
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from benchmarks import plain
-from benchmarks.peers import CrdtPeer, crdt_peers
-from benchmarks.setting import Setting
-from benchmarks.stopwatch import rate, rate_of_repeating
-from benchmarks.table import OPERATIONS_PER_SECOND, Benchmark, Contender, Table, compare
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.stopwatch import rate, rate_of_repeating
+from benchmarks.helpers.table import OPERATIONS_PER_SECOND, Benchmark, Contender, Table, compare
+from benchmarks.peers import CrdtPeer, crdt_peers, plain
 from crdts import GCounter, LWWMap, LWWRegister, Operation, ORMap, ORSet, PNCounter
 
 _EACH_ITS_OWN = "Ours returns the operation to ship; the other libraries use one commit or transaction per change."

@@ -11,8 +11,8 @@ from pathlib import Path
 from statistics import median
 from threading import Barrier
 
-from benchmarks.setting import Setting
-from benchmarks.table import MILLISECONDS, Benchmark, Contender, Table, Unit, compare
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import MILLISECONDS, Benchmark, Contender, Table, Unit, compare
 from calliope import Journal, Query, event
 from calliope.domain import Decider, Decisions
 from tests.helpers.postgres import new_schema, server, url_of_schema

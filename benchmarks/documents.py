@@ -21,8 +21,8 @@ from tempfile import TemporaryDirectory
 
 from pycrdt import Doc, Text, XmlElement, XmlFragment, XmlText, create_update_message, read_message, write_message
 
-from benchmarks.rendering import show
-from benchmarks.table import BYTES, MILLISECONDS, Row, Table, Unit
+from benchmarks.helpers.rendering import show
+from benchmarks.helpers.table import BYTES, MILLISECONDS, Row, Table, Unit
 from benchmarks.text_traces import generated, read
 from calliope import Journal
 from calliope.web.documents import Documents

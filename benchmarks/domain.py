@@ -9,10 +9,10 @@ from functools import partial
 from pathlib import Path
 from types import ModuleType
 
-from benchmarks.ordering import ItemAdded, add_up, item
-from benchmarks.orders import FORMS, LINES, decide, evolve, line
-from benchmarks.setting import Setting
-from benchmarks.table import Benchmark, Contender, Table, Unit, compare
+from benchmarks.helpers.ordering import ItemAdded, add_up, item
+from benchmarks.helpers.orders import FORMS, LINES, decide, evolve, line
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import Benchmark, Contender, Table, Unit, compare
 from calliope import Journal
 from calliope.domain import Decider, Repository
 

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from aiohttp import ClientSession, web
 
-from benchmarks.setting import Setting
-from benchmarks.table import BYTES, MILLISECONDS, Contender, Row, Table, Unit, compare
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import BYTES, MILLISECONDS, Contender, Row, Table, Unit, compare
 from replication.records import File
 from tests.helpers.narrow_link import narrow_link
 from tests.integration.files.machine.processes import Device, Job, Process, Site, site_in, sync

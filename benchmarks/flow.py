@@ -8,9 +8,9 @@ from operator import add
 from pathlib import Path
 from typing import Any
 
-from benchmarks.rendering import show
-from benchmarks.setting import Setting
-from benchmarks.table import ELEMENTS_PER_SECOND, Benchmark, Contender, Table, Unit, compare
+from benchmarks.helpers.rendering import show
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import ELEMENTS_PER_SECOND, Benchmark, Contender, Table, Unit, compare
 from calliope import Sink, Source
 
 try:

@@ -10,9 +10,9 @@ from urllib.parse import urlsplit, urlunsplit
 
 import psycopg
 
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import MILLISECONDS, Benchmark, Contender, Table, compare
 from benchmarks.peers import installed
-from benchmarks.setting import Setting
-from benchmarks.table import MILLISECONDS, Benchmark, Contender, Table, compare
 from calliope import Journal
 from calliope.domain import JobRun, JobSucceeded, Once, Scheduler, Timers
 from tests.helpers.postgres import new_schema, server

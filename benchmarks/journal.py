@@ -6,10 +6,11 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from benchmarks import group_commit, raw_sqlite, waiting, workload
-from benchmarks.ordering import PAYLOAD, RawFold
-from benchmarks.setting import Setting
-from benchmarks.table import BYTES, EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
+from benchmarks.helpers import waiting, workload
+from benchmarks.helpers.ordering import PAYLOAD, RawFold
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import BYTES, EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
+from benchmarks.peers import group_commit, raw_sqlite
 
 CALLERS = 256
 LIST_LENGTH = 1_000

@@ -4,11 +4,11 @@ import asyncio
 import warnings
 from pathlib import Path
 
-from benchmarks import waiting, workload
+from benchmarks.helpers import waiting, workload
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
 from benchmarks.journal import CALLERS
 from benchmarks.peers import EventSourcingPeer, Use, event_sourcing_peers
-from benchmarks.setting import Setting
-from benchmarks.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
 
 
 def appending(setting: Setting) -> Table:

@@ -9,9 +9,9 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import BYTES, MILLISECONDS, Benchmark, Contender, Table, Unit, compare
 from benchmarks.peers import installed
-from benchmarks.setting import Setting
-from benchmarks.table import BYTES, MILLISECONDS, Benchmark, Contender, Table, Unit, compare
 from crdts import Json, UndoHistory
 from replication import Node
 from replication.records import Records

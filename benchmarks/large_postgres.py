@@ -19,7 +19,7 @@ from zlib import crc32
 import msgspec
 import psycopg
 
-from benchmarks.ordering import PAYLOAD
+from benchmarks.helpers.ordering import PAYLOAD
 from calliope import Journal, UntypedEvent
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.reading.reader import PostgresReader

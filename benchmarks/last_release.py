@@ -6,8 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from benchmarks.setting import Setting
-from benchmarks.table import Benchmark, Row, Table, Unit
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import Benchmark, Row, Table, Unit
 from tests.integration.releases.driver import LAST_RELEASE, THIS_RELEASE, checked_out
 
 SPEED_MIN = 0.8
@@ -34,7 +34,7 @@ def usual_calls(setting: Setting) -> Table:
 
 def _costs(setting: Setting, release: Path) -> dict[str, float]:
     with setting.folder() as folder:
-        command = [sys.executable, "-m", "benchmarks.usual_calls", folder.absolute(), str(setting.count(600))]
+        command = [sys.executable, "-m", "benchmarks.helpers.usual_calls", folder.absolute(), str(setting.count(600))]
         environment = os.environ | {"PYTHONPATH": str(THIS_RELEASE)}  # the current directory comes first
         return json.loads(subprocess.check_output(command, cwd=release, env=environment))
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 
-from benchmarks import fast_links
-from benchmarks.setting import Setting
+from benchmarks.helpers import fast_links
+from benchmarks.helpers.setting import Setting
 from crdts import LWWRegister, Text
 from replication import Node
 from replication.transports.memory import MemoryNetwork

@@ -76,7 +76,9 @@ def main(arguments: Sequence[str] | None = None) -> None:
     ):
         with TemporaryDirectory(prefix="calliope-benchmarks-") as folder:
             environment = {"JOURNAL": str(Path(folder, "rooms.db"))}
-            with uvicorn("benchmarks.feed_service:app", workers=options.workers, environment=environment) as server:
+            with uvicorn(
+                "benchmarks.helpers.feed_service:app", workers=options.workers, environment=environment
+            ) as server:
                 print(f"{options.feeds:,} feeds {title}: {asyncio.run(_measure(server, rooms, events))}")
 
 

@@ -4,11 +4,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from benchmarks import raw_nats, waiting, workload
+from benchmarks.helpers import waiting, workload
+from benchmarks.helpers.ordering import PAYLOAD
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
 from benchmarks.journal import CALLERS
-from benchmarks.ordering import PAYLOAD
-from benchmarks.setting import Setting
-from benchmarks.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
+from benchmarks.peers import raw_nats
 from tests.helpers.nats import new_journal, server, url_of_journal
 
 _RAW_READS = "Raw discards the messages; its pages hold 1,024 and need no acknowledgement."

@@ -5,15 +5,15 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from types import ModuleType
 
-from benchmarks import waiting, workload
+from benchmarks.helpers import waiting, workload
+from benchmarks.helpers.ordering import PAYLOAD
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
 from benchmarks.journal import CALLERS
-from benchmarks.ordering import PAYLOAD
-from benchmarks.setting import Setting
-from benchmarks.table import EVENTS_PER_SECOND, MILLISECONDS, Benchmark, Contender, Table, compare
 from tests.helpers.postgres import new_schema, server, url_of_schema
 
 try:  # libraries that are not installed are left out of the tables
-    from benchmarks import raw_postgres as installed_raw
+    from benchmarks.peers import raw_postgres as installed_raw
 except ImportError:
     installed_raw = None  # type: ignore[assignment]
 try:

@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from benchmarks import workload
-from benchmarks.ordering import ItemAdded, item
-from benchmarks.setting import Setting
-from benchmarks.table import EVENTS_PER_SECOND, Benchmark, Contender, Table, compare
+from benchmarks.helpers import workload
+from benchmarks.helpers.ordering import ItemAdded, item
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import EVENTS_PER_SECOND, Benchmark, Contender, Table, compare
 from calliope import Journal, RecordedEvent
 from calliope.domain import AtLeastOnce, JournalOffsets
 from calliope.domain.projections.projection import BATCH_RECORDS, Projection

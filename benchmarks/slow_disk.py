@@ -18,9 +18,9 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from benchmarks.rendering import show
-from benchmarks.setting import Setting
-from benchmarks.table import MILLISECONDS, Contender, Unit, compare
+from benchmarks.helpers.rendering import show
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import MILLISECONDS, Contender, Unit, compare
 from crdts import PNCounter
 from replication import Node
 from replication.spaces import Hub

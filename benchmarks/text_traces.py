@@ -17,12 +17,12 @@ from pathlib import Path
 from random import Random
 from tempfile import gettempdir
 
-from benchmarks.rendering import show
-from benchmarks.setting import Setting
-from benchmarks.stopwatch import memory
-from benchmarks.table import BYTES, Benchmark, Contender, Table, Unit, compare
-from benchmarks.text_peers import Edit, naive_list, plain_list, text_peers
-from benchmarks.text_python_peers import python_peers
+from benchmarks.helpers.rendering import show
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.stopwatch import memory
+from benchmarks.helpers.table import BYTES, Benchmark, Contender, Table, Unit, compare
+from benchmarks.peers.text_peers import Edit, naive_list, plain_list, text_peers
+from benchmarks.peers.text_python_peers import python_peers
 from crdts import CausalityError, Operation, Text
 
 SECONDS = Unit("s", lower_is_better=True)

@@ -1,4 +1,4 @@
-"""Comparable libraries ("peers"), one per module. Each is measured if it is installed."""
+"""What Calliope is compared with: raw drivers, plain Python, and other libraries ("peers") if they are installed."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

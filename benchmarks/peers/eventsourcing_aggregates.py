@@ -11,7 +11,7 @@ from uuid import UUID
 from eventsourcing.application import Application
 from eventsourcing.domain import Aggregate, event
 
-from benchmarks.orders import FORMS, LINES, decide, line
+from benchmarks.helpers.orders import FORMS, LINES, decide, line
 from benchmarks.peers.eventsourcing_peer import Order
 
 NAME = f"eventsourcing {version('eventsourcing')}"

@@ -10,14 +10,14 @@ from statistics import median
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
+from benchmarks.helpers.rendering import show
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import OPERATIONS_PER_SECOND, Contender, Table, Unit, compare
 from benchmarks.quorums.calliope_nodes import Calliope
 from benchmarks.quorums.etcd_servers import Etcd
 from benchmarks.quorums.nats_servers import NatsBucket, NatsCounter
 from benchmarks.quorums.processes import Cluster
 from benchmarks.quorums.valkey_servers import Valkey
-from benchmarks.rendering import show
-from benchmarks.setting import Setting
-from benchmarks.table import OPERATIONS_PER_SECOND, Contender, Table, Unit, compare
 
 PEERS = {"etcd": [Etcd], "nats": [NatsBucket, NatsCounter], "valkey": [Valkey]}
 

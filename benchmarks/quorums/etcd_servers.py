@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from benchmarks.ordering import item
+from benchmarks.helpers.ordering import item
 from benchmarks.quorums.callers import HOST, SwappingCallers, eventually
 from benchmarks.quorums.processes import Cluster
 

@@ -5,7 +5,7 @@ from importlib import import_module
 
 import msgspec
 
-from benchmarks.ordering import item
+from benchmarks.helpers.ordering import item
 from benchmarks.quorums.callers import HOST, PATIENCE_SECONDS, Callers, eventually
 from benchmarks.quorums.processes import Cluster
 

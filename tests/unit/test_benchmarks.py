@@ -13,11 +13,11 @@ from math import isfinite
 
 import pytest
 
-from benchmarks import group_commit
 from benchmarks.__main__ import GROUPS, main
-from benchmarks.rendering import as_text, summary
-from benchmarks.setting import Setting
-from benchmarks.table import BYTES, EVENTS_PER_SECOND, Contender, Row, Table, Unit, compare
+from benchmarks.helpers.rendering import as_text, summary
+from benchmarks.helpers.setting import Setting
+from benchmarks.helpers.table import BYTES, EVENTS_PER_SECOND, Contender, Row, Table, Unit, compare
+from benchmarks.peers import group_commit
 
 pytestmark = pytest.mark.slow
 

@@ -5,7 +5,7 @@ from typing import Self
 
 from pydantic import BaseModel
 
-from benchmarks.ordering import ItemAdded
+from benchmarks.helpers.ordering import ItemAdded
 
 LINES = 20
 

@@ -1,4 +1,4 @@
-"""`python -m benchmarks.usual_calls FOLDER COUNT`: prints the microseconds of CPU time of the usual calls, as JSON.
+"""`python -m benchmarks.helpers.usual_calls FOLDER COUNT`: prints the CPU microseconds of the usual calls, as JSON.
 
 It measures the Calliope in the current directory, so it uses only what the last release has too.
 """
@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
-from benchmarks.ordering import ItemAdded, add_up
-from benchmarks.orders import FORMS, LINES, DataclassOrder, decide, evolve, line
+from benchmarks.helpers.ordering import ItemAdded, add_up
+from benchmarks.helpers.orders import FORMS, LINES, DataclassOrder, decide, evolve, line
 from calliope import Journal, Query
 from calliope.domain import Decider, Repository
 from crdts import LWWMap, PNCounter

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from statistics import median
 
-from benchmarks.setting import Setting
+from benchmarks.helpers.setting import Setting
 
 
 @dataclass(frozen=True)

@@ -16,8 +16,8 @@ from zlib import crc32
 import apsw
 import msgspec
 
-from benchmarks import raw_sqlite
-from benchmarks.ordering import ItemAdded, item
+from benchmarks.helpers.ordering import ItemAdded, item
+from benchmarks.peers import raw_sqlite
 
 _encode = msgspec.msgpack.Encoder().encode
 

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from statistics import median
 
-from benchmarks.setting import Setting
+from benchmarks.helpers.setting import Setting
 from tests.integration.releases.backlogs import DEFAULTS
 from tests.integration.releases.driver import LAST_RELEASE, THIS_RELEASE, Replica, Site, checked_out, site_in
 

@@ -9,7 +9,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
-from benchmarks.ordering import ItemAdded
+from benchmarks.helpers.ordering import ItemAdded
 from crdts import GCounter, ORSet, VersionVector
 from replication import Node
 

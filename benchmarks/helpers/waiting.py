@@ -10,8 +10,8 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from statistics import median
 
-from benchmarks.ordering import ItemAdded, item
-from benchmarks.workload import Place, url_of
+from benchmarks.helpers.ordering import ItemAdded, item
+from benchmarks.helpers.workload import Place, url_of
 from calliope import EventStream, Journal, Sink
 
 PAUSE_SECONDS = 0.002

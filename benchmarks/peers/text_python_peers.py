@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from importlib.metadata import version
 from typing import NamedTuple
 
-from benchmarks.text_peers import Edit
+from benchmarks.peers.text_peers import Edit
 
 try:
     from vuer_rtc.crdt import rope

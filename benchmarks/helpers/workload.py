@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
-from benchmarks.ordering import ItemAdded, add_up, item
+from benchmarks.helpers.ordering import ItemAdded, add_up, item
 from calliope import EventStream, Journal
 
 Stream = EventStream[ItemAdded]

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from statistics import median
 from textwrap import wrap
 
-from benchmarks.table import Row, Table, Unit
+from benchmarks.helpers.table import Row, Table, Unit
 
 try:
     from rich import box

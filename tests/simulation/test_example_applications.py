@@ -70,7 +70,7 @@ def check_inspections(**options) -> None:
         inspect: {"item": st.sampled_from(["valve", "roof"]), "minutes": st.integers(1, 60)},
         attach: {"photo": st.binary(max_size=20)},
     }
-    check_application(open_tablet, actions, nothing_is_lost, prepare=plan, **options)
+    check_application(open_tablet, actions, nothing_is_lost, prepare=plan, strict=True, **options)
 
 
 def check_point_of_sale(**options) -> None:
@@ -106,7 +106,7 @@ def check_point_of_sale(**options) -> None:
 
     products = st.sampled_from(["101", "102"])
     actions = {sell: {"product": products}, restock: {"product": products, "delivery": st.integers(1, 3)}}
-    check_application(open_till, actions, stock_and_books_match_the_sales, prepare=stock_up, **options)
+    check_application(open_till, actions, stock_and_books_match_the_sales, prepare=stock_up, strict=True, **options)
 
 
 def check_auction(**options) -> None:
@@ -143,7 +143,13 @@ def check_auction(**options) -> None:
     lots = st.sampled_from(["clock", "vase"])
     actions = {bid: {"lot": lots, "cents": st.integers(1, 500)}, finish: {"lot": lots}}
     check_application(
-        open_site, actions, the_highest_bid_wins_once, prepare=forget_mails, replicas=sorted(SITES), **options
+        open_site,
+        actions,
+        the_highest_bid_wins_once,
+        prepare=forget_mails,
+        replicas=sorted(SITES),
+        strict=True,
+        **options,
     )
 
 
@@ -151,4 +157,4 @@ def check_auction(**options) -> None:
 @pytest.mark.parametrize("seed", range(scaled(10)))
 @pytest.mark.parametrize("check", [check_inspections, check_point_of_sale, check_auction])
 def test_an_example_keeps_its_promises(check, seed):
-    check(seed=seed, strict=True, max_examples=STORIES)
+    check(seed=seed, max_examples=STORIES)

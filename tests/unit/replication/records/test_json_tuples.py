@@ -2,10 +2,11 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, make_dataclass
-from typing import Annotated, Generic, NamedTuple, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Generic, NamedTuple, NotRequired, TypeVar
 
 import pydantic
 import pytest
+from typing_extensions import TypedDict
 
 from crdts import Json, ORMap
 from replication.asgi.record_calls import _changes_from, plain_changes
@@ -49,15 +50,16 @@ class Model(pydantic.BaseModel):
     place: pydantic.RootModel[Pair] = pydantic.Field(alias="at")
 
 
-def fields(hint):
+def fields(hint, config=None):
     """Return the fields of a class as the node's worker gets them from another worker."""
-    declared = fields_of(make_dataclass("Thing", [("part", Annotated[hint, Json])]))
+    kind = make_dataclass("Thing", [("part", Annotated[hint, Json])])
+    declared = fields_of(kind if config is None else pydantic.dataclasses.dataclass(kind, config=config))
     return _changes_from(plain_changes({"key": Change("edit", declared)}))["key"].fields
 
 
-def results(hint, *values):
+def results(hint, *values, config=None):
     """Return what two changes of a value give if they are concurrent, and if the later one is a stale form."""
-    (start, first, later), declared = ({"part": each} for each in values), fields(hint)
+    (start, first, later), declared = ({"part": each} for each in values), fields(hint, config)
     form.insert(declared, ana := ORMap("a"), start)
     ben = ana.copy("b")
     form.write(declared, ana, start, first, ana)
@@ -88,6 +90,17 @@ def test_the_later_tuple_wins_wherever_the_type_has_it(hint, around):
 )
 def test_other_lists_and_tuples_still_merge(hint, around):
     assert results(hint, *map(around, ([1, 2], [5, 2], [1, 7]))) == [around([5, 7])] * 2
+
+
+@dataclass
+class Aliased:
+    place: Annotated[Pair, pydantic.Field(alias="AT")]
+
+
+@pytest.mark.parametrize("hint", [Shape, Entry, Aliased, Entry | int])
+def test_a_tuple_is_found_under_the_alias_that_pydantic_gives_it_in_a_plain_class(hint):
+    config = {"alias_generator": lambda name: "AT" if name == "at" else name}
+    assert results(hint, {"AT": [1, 2]}, {"AT": [5, 2]}, {"AT": [1, 7]}, config=config) == [{"AT": [1, 7]}] * 2
 
 
 def test_two_tuples_that_replace_one_item_of_a_list_both_stay():

@@ -59,10 +59,15 @@ class CellWrite(NamedTuple):
 
 
 class Cells(NamedTuple):
-    """The cells of a `Json`, or those in the `LWWMap` of a record's field, for reading."""
+    """The cells of a `Json`, or those in the `LWWMap` of a record's field, for reading.
+
+    Attributes:
+        is_in_map: Whether an `LWWMap` holds them. Some readers take the map's winners, so these must win here too.
+    """
 
     store: KeyedValues
     table: ReplicaTable
+    is_in_map: bool = False
 
     def writes(self, path: str) -> list[CellWrite]:
         """Return the concurrent writes of a cell, the winner first."""
@@ -85,9 +90,13 @@ class Cells(NamedTuple):
         return next(iter(self.contents(path)), MISSING)
 
     def _rank(self, pair: tuple[int, Any]) -> tuple[Any, ...]:
-        # Edits of a text do not raise the time of its cell. So a default text must beat a default string.
+        # Edits inside a text, list or dict do not raise the time of its cell. So a default text must beat a default
+        # string, and a default list or dict must beat a default atomic value, which is the only pair among contents.
         dot, write = pair
-        return write[0], text_name(write[-1]) is not None, self.table.unpack(dot)
+        timestamp, content = write[0], write[-1]
+        is_atomic_default = timestamp == DEFAULT_TIME and type(content) is tuple and len(content) == 2
+        loses_ties = is_atomic_default and not self.is_in_map
+        return timestamp, text_name(content) is not None, not loses_ties, self.table.unpack(dot)
 
 
 def path_of(parent: str, key: str) -> str:

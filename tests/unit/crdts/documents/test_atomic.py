@@ -86,6 +86,17 @@ def test_a_stored_list_becomes_atomic_with_its_next_change_which_beats_an_edit_i
     assert sorted(ana._store) == ["$~", "$~/open", "$~/window"]
 
 
+@pytest.mark.parametrize(("at_first", "later"), [([], ATOMIC), (ATOMIC, []), (ATOMIC, ATOMIC)])
+@pytest.mark.parametrize(("default", "edited"), [([1, 2], [7, 2]), ({"x": 1}, {"x": 7})])
+def test_an_edit_beats_the_defaults_of_a_new_device(default, edited, at_first, later):
+    used, new = Json("a"), Json("z")  # the higher id wins between equal times
+    used.set(window(default), atomic=at_first)
+    used.set(window(edited))
+    new.set(window(default), atomic=later)
+    assert merged(used, new) == window(edited)
+    check_is_atomic(used, new)
+
+
 def test_a_form_that_has_not_changed_it_leaves_it():
     later = window([1, 2]) | {"open": False}
     assert by_form(window([1, 2]), window([3, 4]), later, atomic=ATOMIC) == {"open": False, "window": [3, 4]}

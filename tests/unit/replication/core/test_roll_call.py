@@ -55,7 +55,7 @@ def test_a_member_behind_a_peer_reports_by_its_answer_to_one_shared_question():
 
 def test_without_callers_no_member_is_asked_and_a_later_read_still_fetches_what_gossip_has_shown():
     anna = Replica().meet("ben")
-    for _ in range(5):
+    for _ in range(8):
         anna.wait(1).hear_of("ben", Told("carla", vector(carla=1)))
     call(anna)
     assert (ended(anna), anna.messages(Question)) == (["write"], [])
@@ -65,10 +65,29 @@ def test_without_callers_no_member_is_asked_and_a_later_read_still_fetches_what_
 
 def test_a_removal_voids_earlier_reports():
     anna = with_two_new_peers()
+    report(anna, "ben")
+    report(anna, "carla")
+    anna.wait(1).meet("dora")
     call(anna)
     report(anna, "ben")
     anna.do(anna.core.remove(anna.now, "carla"))
     report(anna, "ben", vector(carla=1))  # the handover
+    report(anna, "dora")
+    assert ended(anna) == ["write"]
+
+
+def test_after_the_removal_of_an_unknown_replica_peers_are_told_and_only_their_answers_count():
+    anna = with_two_new_peers()
+    report(anna, "ben")
+    report(anna, "carla")
+    anna.wait(1).take_sent()
+    visitor = Fence("dora", NOTHING)
+    anna.hear("ben", digest("ben", rosters=anna.rosters, fences=[visitor]))
+    call(anna)
+    told, question = [sent for peer, sent in anna.take_sent() if peer == "carla"]
+    assert (told.fences, ended(anna)) == ((visitor,), [])
+    anna.hear("ben", Answer("anna", question.number, "ben", NOTHING))
+    anna.hear("carla", Answer("anna", question.number, "carla", vector(carla=1)))
     assert ended(anna) == ["write"]
 
 

@@ -40,5 +40,5 @@ async def open_keys(
         codecs.sharing = WritingKeys(shared)
         await shared.catch_up()
         await shared.enrol(node_id)
-    await to_thread.run_sync(keyring.begin)
+    await to_thread.run_sync(keyring.begin, frozenset(erasures.recorded))
     return erasures, shared

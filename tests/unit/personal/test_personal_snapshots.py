@@ -236,3 +236,40 @@ async def test_a_trimmed_stream_of_other_people_gets_snapshots_after_an_erasure(
     await journal.event_stream("moves", Moved).persist(Moved("grace", "GB"))
     await journal.snapshots.save_snapshot("moves", {"grace": "GB"}, sequence_number=7)
     assert await saved(journal, "moves") == [7, 6, 4]
+
+
+@pytest.mark.slow
+async def test_a_person_who_was_forgotten_before_the_start_prevents_no_snapshot(tmp_path):
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("book", Happened).persist([Registered("ada", ADA), Moved("ada", "GB")])
+        await journal.event_stream("others", Happened).persist(Registered("grace", GRACE))
+        await journal.forget("ada")
+    async with opened(tmp_path) as journal:
+        await journal.snapshots.save_snapshot("book", {"ada": ""}, sequence_number=1)
+        await journal.forget("grace")
+        await journal.snapshots.save_snapshot("book", {"ada": ""}, sequence_number=2)
+        assert await saved(journal) == [2, 1]
+
+
+async def test_writers_that_save_in_turns_search_a_stream_once_for_each_erasure(journal, monkeypatch):
+    await journal.event_stream("moves", Happened).persist([Registered("grace", GRACE), Moved("grace", "US")])
+    await journal.snapshots.save_snapshot("moves", {"grace": GRACE}, sequence_number=2)
+    customers = book(journal)
+    for _ in range(2):
+        await customers.execute("moves", Moved("grace", "GB"))
+    assert await saved(journal, "moves") == [4, 2]
+    read_stream, starts = type(journal.store).read_stream, []
+
+    async def noted(store, stream_id, *, after, **options):
+        starts.append(after)
+        return await read_stream(store, stream_id, after=after, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(type(journal.store), "read_stream", noted)
+        await journal.snapshots.save_snapshot("moves", {"grace": GRACE}, sequence_number=4)
+    assert starts == [2]
+
+    await journal.forget("grace")
+    await customers.execute("moves", Moved("grace", "FR"))
+    await journal.snapshots.save_snapshot("moves", {"grace": GRACE}, sequence_number=5)
+    assert (await journal.snapshots.load_snapshot("moves", Addresses)).state == {"grace": ""}

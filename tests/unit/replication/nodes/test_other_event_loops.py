@@ -3,6 +3,7 @@
 import ast
 import asyncio
 import re
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -149,3 +150,14 @@ def test_the_node_of_the_manual_stays_open_across_cells(tmp_path, monkeypatch):
         for cell in (first, later, last, first, later, "visits = await node.replicator.find('visits')", last):
             kernel.run(eval(compile(cell, "cell", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names))
     assert names["visits"].value == 2
+
+
+def test_a_wait_joins_no_crowd_of_another_loop(app):
+    async def wait_in_both_loops():
+        first = asyncio.create_task(app.node.wait_until_held(1))
+        await asyncio.sleep(0)  # its crowd gathers now, and this loop stands still
+        with ThreadPoolExecutor(1) as threads, pytest.raises(JournalClosedError, match="another event loop"):
+            threads.submit(asyncio.run, asyncio.wait_for(app.node.wait_until_held(1), PATIENCE_SECONDS)).result()
+        await first
+
+    app.run(wait_in_both_loops())

@@ -1,6 +1,7 @@
 """How the replicator stores its keys: where each part is stored, what is deleted, and what is logged."""
 
 import logging
+from hashlib import blake2b
 
 import pytest
 
@@ -31,6 +32,20 @@ async def scanned(keys):
 
 def test_until_all_stored_keys_are_known_any_key_may_be_among_them():
     assert StoredKeys().may_hold("anything")
+
+
+@pytest.mark.slow
+@pytest.mark.anyio
+@pytest.mark.parametrize("hash_bytes", [4, 8])
+async def test_a_full_layer_of_the_key_filter_matches_about_one_other_key_in_a_hundred(hash_bytes, monkeypatch):
+    def hashed(key):
+        return int.from_bytes(blake2b(key.encode(), digest_size=hash_bytes).digest(), signed=True)
+
+    monkeypatch.setattr("replication.keys.stored_keys.hash", hashed, raising=False)
+    stored_keys = await scanned([])
+    for number in range(FIRST_LAYER_BITS // BITS_A_KEY):
+        stored_keys.add(f"stored-{number}")
+    assert sum(stored_keys.may_hold(f"other-{number}") for number in range(10_000)) < 110
 
 
 @pytest.mark.anyio

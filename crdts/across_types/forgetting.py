@@ -19,7 +19,7 @@ at `highest_clock` or above.
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import Join, Stable
@@ -46,8 +46,14 @@ class Ending(NamedTuple):
 
 def ending_of(value: Crdt, writer: str) -> Ending:
     """Return how far a writer has come in a state."""
-    own = value.replica_id
-    return Ending(value._root.seen(writer), tuple([totals.of(writer, own) for totals in _totals_of(value)]))
+    clock = value._root
+    return Ending(clock.seen(writer), tuple([totals.of(writer, clock.replica_id) for totals in _totals_of(value)]))
+
+
+def own_and_others(value: Crdt) -> tuple[int, VersionVector]:
+    """Return the version in two parts, neither of which must be built: the own counter, and those of other writers."""
+    clock = value._root
+    return clock.counter, clock.shared_past()
 
 
 def has_seen(value: Crdt, writer: str) -> bool:
@@ -155,10 +161,11 @@ def having_seen(value: Crdt, forgotten: Mapping[str, int], operations: Collectio
         _release(value, named)
 
 
-def _totals_of(value: Crdt) -> tuple[Totals, ...]:
-    if isinstance(value, PNCounter):
+def _totals_of(value: Any) -> tuple[Totals, ...]:
+    bases = type(value).__mro__  # `isinstance` is slow where it fails, because the classes are abstract
+    if PNCounter in bases:
         return value._ups, value._down_totals
-    return (value._ups,) if isinstance(value, GCounter) else ()
+    return (value._ups,) if GCounter in bases else ()
 
 
 def _remove(value: Crdt, endings: Mapping[str, Ending]) -> None:

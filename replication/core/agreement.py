@@ -16,6 +16,11 @@ class Agreement(Protocol):
         """The stable version: every future operation will have seen it."""
         ...
 
+    @property
+    def is_roll_call_open(self) -> bool:
+        """Whether `call_roll` may have to wait. Usually it need not, and a caller can save the reading of its clock."""
+        ...
+
     async def acknowledged(self, log_id: str, number: int, replicas: Replicas, timeout: float) -> None:
         """Return when that many replicas hold an entry durably.
 

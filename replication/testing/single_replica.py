@@ -15,6 +15,8 @@ class SingleReplica:
         store: the replica's store.
     """
 
+    is_roll_call_open = False
+
     def __init__(self, store: ReplicaStore) -> None:
         self._store = store
 

@@ -1,5 +1,6 @@
 """Compares a dictionary with an earlier shallow copy by identity, without a step in Python for each key."""
 
+from collections.abc import Collection
 from itertools import compress, count, filterfalse, islice
 from operator import is_not
 from typing import Any
@@ -19,6 +20,14 @@ def unshared_keys(before: dict[Any, Any], after: dict[Any, Any]) -> list[Any]:
     if len(before) + added_count > len(after):
         keys += filterfalse(after.__contains__, before)
     return keys
+
+
+def keys_of_only_one(before: Collection[Any], after: Collection[Any]) -> Collection[Any]:
+    """Return the keys that only one of two dictionaries has."""
+    keys = iter(after)
+    if list(before) == list(islice(keys, len(before))):  # usually no key has left, so the new ones are the last
+        return list(keys)
+    return set(before).symmetric_difference(after)  # a set takes the hashes from a dictionary, and computes none
 
 
 def _keys_at(entries: dict[Any, Any], places: list[int]) -> list[Any]:

@@ -1,7 +1,8 @@
-"""The changes between two copies of a map, list or tree, found by identity first.
+"""The changes between two copies of a map, set, list or tree, found by identity first.
 
 Copies share the entries that have not changed (`crdts.maps.map_entries`). This module finds the other entries without a
-step in Python for each key, and passes only them to `crdts.across_types.value_changes`.
+step in Python for each key, and passes only them to `crdts.across_types.value_changes`. The elements of a set or
+an `RGA` are compared in their stored form, so only the changed ones become objects such as a `UUID` again.
 
 Invariant: the result equals that of `changes_between` for the whole values, in the same order.
 """
@@ -13,28 +14,34 @@ from operator import is_not, itemgetter
 from typing import Any
 
 from crdts.across_types.value_changes import ValueChange, _changes, _changes_of_children, _changes_of_map
+from crdts.causality.encoded_value import has_encoded
 from crdts.causality.wire import encode
 from crdts.crdt_type import CrdtType
-from crdts.elements import distinct, in_order, restored_item, thaw
+from crdts.elements import distinct, in_order, restored_item, restored_items, thaw
 from crdts.elements.copies import read_unwatched
 from crdts.maps.lww_map import LWWMap
 from crdts.maps.map_entries import Entries, shown_in
 from crdts.maps.or_map import ORMap
 from crdts.sequences.or_list import ITEMS, ORList
+from crdts.sequences.rga import RGA
+from crdts.sequences.runs.difference import edits_between, one_edit_between
+from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
 from crdts.tree.tree import Tree
-from crdts.unshared import unshared_keys
+from crdts.unshared import keys_of_only_one, unshared_keys
 
 Path = tuple[Any, ...]
 
 
 def shares_parts(value: CrdtType) -> bool:
     """Return whether comparing copies of a value is faster than comparing its plain values."""
+    if type(value) is RGA:  # only typed elements are slow to read; the first run stands for all
+        return has_encoded(next(value._runs.contents(), ()))
     return type(value) in _COMPARISONS and value._clock.table.may_share
 
 
 def is_empty(value: Any) -> bool:
     """Return whether a value for which `shares_parts` holds is empty, without reading all of it."""
-    if type(value) is Tree:
+    if type(value) in (Tree, RGA):
         return not value
     if type(value) is ORList:
         return not any(map(value._held_part(ITEMS)._has, value._names()))
@@ -55,9 +62,29 @@ def _differences_of_values(path: Path, before: CrdtType, after: CrdtType) -> Ite
     return _changes(path, before.value, after.value, after)
 
 
+def _differences_of_sets(path: Path, before: ORSet[Any], after: ORSet[Any]) -> Iterator[ValueChange]:
+    keys = list(set().union(*map(keys_of_only_one, before._stores(), after._stores())))
+    if _either_has_twins(before, after, keys):
+        return _differences_of_values(path, before, after)
+    old, new = (frozenset(distinct(list(filter(side._has, keys)))) for side in (before, after))
+    return _changes(path, old, new, after)
+
+
+def _differences_of_sequences(path: Path, before: RGA[Any], after: RGA[Any]) -> Iterator[ValueChange]:
+    stored_before, stored_after = before._stored(), after._stored()
+    start, stop, inserted = one_edit_between(tuple(stored_before), tuple(stored_after))
+    first_old, first_new = (restored_items(side[start : start + 1]) for side in (stored_before, stored_after))
+    if first_old and first_old == first_new:  # such as 1 and `Decimal(1)`: the equal beginning of the values is longer
+        yield from _differences_of_values(path, before, after)
+        return
+    old, new = restored_items(stored_before[start:stop]), restored_items(list(inserted))
+    for edit in edits_between(tuple(old), tuple(new)):
+        yield ValueChange((*path, start + edit.start), old[edit.start : edit.stop], list(edit.text))
+
+
 def _differences_of_lww_maps(path: Path, before: LWWMap[Any, Any], after: LWWMap[Any, Any]) -> Iterator[ValueChange]:
     keys = unshared_keys(before._writes.held, after._writes.held)
-    if _has_twins(before, keys) or _has_twins(after, keys):
+    if _either_has_twins(before, after, keys):
         return _differences_of_values(path, before, after)
     old = {shown: thaw(before._latest(key)[1]) for shown, key in _in_order_of_value(before, keys)}
     new = {shown: thaw(after._latest(key)[1]) for shown, key in _in_order_of_value(after, keys)}
@@ -66,7 +93,7 @@ def _differences_of_lww_maps(path: Path, before: LWWMap[Any, Any], after: LWWMap
 
 def _differences_of_maps(path: Path, before: ORMap[Any], after: ORMap[Any]) -> Iterator[ValueChange]:
     keys = unshared_keys(before._entries, after._entries)
-    if _has_twins(before, keys) or _has_twins(after, keys):
+    if _either_has_twins(before, after, keys):
         yield from _differences_of_values(path, before, after)
         return
     old = {shown: shown_in(before._entries[key]) for shown, key in _in_order_of_value(before, keys)}
@@ -114,11 +141,25 @@ def _values_of(tree: Tree, nodes: list[str]) -> dict[str, CrdtType]:
 
 
 _COMPARISONS: dict[type, Callable[[Path, Any, Any], Iterator[ValueChange]]] = {
+    GSet: _differences_of_sets,
+    ORSet: _differences_of_sets,
+    RWSet: _differences_of_sets,
+    TwoPhaseSet: _differences_of_sets,
+    RGA: _differences_of_sequences,
     LWWMap: _differences_of_lww_maps,
     ORMap: _differences_of_maps,
     ORList: _differences_of_lists,
     Tree: _differences_of_trees,
 }
+
+
+def _either_has_twins(before: Any, after: Any, changed: list[Any]) -> bool:
+    """Return whether one of two sets or maps has twins of the stored keys in which they differ."""
+    if _has_twins(before, changed):
+        return True
+    # A state that only receives operations has no index, so each of its copies would rebuild all keys for one.
+    after._inherit_index(before, changed)
+    return _has_twins(after, changed)
 
 
 def _has_twins(crdt_map: Any, keys: list[Any]) -> bool:

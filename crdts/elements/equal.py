@@ -228,10 +228,24 @@ class Keyed:
             self._equals = Index(self._stores())  # type: ignore[misc] # the subclass has the slot
         return self._equals
 
+    def _inherit_index(self, earlier: "Keyed", changed: Iterable[Any]) -> None:
+        """Share the index of an earlier copy instead of building one. `changed` has all stored keys that it lacks."""
+        index = earlier._equals
+        if self._equals is not None or index is None or self._has_outlived(index):
+            return
+        for key in changed:
+            if type(key) is EncodedValue:
+                index.add(key)
+        self._equals = index  # type: ignore[misc] # the subclass has the slot
+
+    def _has_outlived(self, index: Index) -> bool:
+        """Return whether an index is mostly removed elements."""
+        return index.size > 2 * sum(map(len, self._stores())) + _SPARE
+
     def _note(self, key: EncodedValue) -> None:
         """Add a new element to the index. An index that is mostly removed elements is dropped, and built anew."""
         index = self._equals
-        if index is not None and index.size > 2 * sum(map(len, self._stores())) + _SPARE:
+        if index is not None and self._has_outlived(index):
             self._equals = None  # type: ignore[misc] # the subclass has the slot
         elif index is not None:
             index.add(key)

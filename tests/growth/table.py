@@ -83,6 +83,7 @@ ROWS = [
     Row("stored/parked events", partial(stored.stored_sagas, True), (25, 250), USUAL, READS_ALL),
     Row("value/ORMap", partial(values.large_value, ORMap, values.count_in), (50, 500), (100, 10_000)),
     Row("value/LWWMap", partial(values.large_value, LWWMap, values.assign_in), (50, 1_000), (100, 10_000)),
+    Row("value/typed elements", values.followed_typed_elements, (70, 280), (100, 2_000)),
     Row("memory/waiting tasks", partial(memory.waiting_tasks, wait_in_every_way), (20, 200), (100, 1_000)),
     Row("memory/long read", memory.long_read, (5_000, 20_000), (10_000, 200_000)),
     Row("cluster/10 members", clusters.members, None, (3, 10), {"write, each member": 3.5}),

@@ -26,8 +26,8 @@ from crdts.sequences.or_list import ITEMS, ORList
 from crdts.sequences.rga import RGA
 from crdts.sequences.runs.difference import edits_between, one_edit_between
 from crdts.sets import GSet, ORSet, RWSet, TwoPhaseSet
+from crdts.support.unshared import keys_of_only_one, unshared_keys
 from crdts.tree.tree import Tree
-from crdts.unshared import keys_of_only_one, unshared_keys
 
 Path = tuple[Any, ...]
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from itertools import groupby
 
 import pytest
 
@@ -66,3 +67,27 @@ async def test_a_read_overtakes_an_import(running, url, shape, monkeypatch):
         await importing
         assert await reading == [EMPTY]
     assert ahead_of_read < len(streams) * len(SCAN.data)
+
+
+async def test_no_large_write_interrupts_an_atomic_batch(running, url, monkeypatch):
+    """A server abandons a batch after a gap of ten seconds, which is one MiB of other writes on a slow network."""
+    monkeypatch.setattr(traffic, "HANG_SECONDS", PATIENCE_SECONDS)
+    async with Journal.open(url) as journal:
+        streams = await known_streams(journal, 2)
+        client, asked = journal.store._connection._client, journal.store._connection._answers
+        publish, batch_ids = client.publish, []
+
+        async def note_and_publish(subject, payload, reply="", headers=None):
+            if headers and "Nats-Batch-Id" in headers:
+                batch_ids.append(headers["Nats-Batch-Id"])
+            await publish(subject, payload, reply=reply, headers=headers)
+
+        monkeypatch.setattr(client, "publish", note_and_publish)
+        running.pause()
+        try:
+            importing = asyncio.gather(*[each.persist([SCAN] * 38) for each in streams])
+            await until(lambda: sum(each.size > len(SCAN.data) for each in list(asked.values())) == len(streams))
+        finally:
+            running.resume()
+        await importing
+    assert len(list(groupby(batch_ids))) == len(set(batch_ids)) >= len(streams)

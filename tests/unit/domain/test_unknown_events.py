@@ -214,10 +214,25 @@ async def test_a_view_judges_a_stream_with_unknown_events_by_its_own_repository(
 async def test_a_view_without_a_handler_for_unknown_events_warns_and_heals(two, caplog):
     journal, target = two[0], InMemory(dict)
     await write(journal, Locked(), Locked(), Noted(1))
-    await listing(journal, target, Noted, accepted_by=Repository(journal, NOTES, OLD, replica_id="old")).catch_up()
+    notes = Repository(journal, NOTES, OLD, replica_id="old", prefix="x")
+    await listing(journal, target, Noted, accepted_by=notes).catch_up()
     assert (target.view, caplog.text.count("To show that, handle UnknownEvent")) == ({"x": [Noted(1)]}, 1)
     await listing(journal, target, Noted, Locked).catch_up()
     assert target.view == {"x": [Locked(), Locked(), Noted(1)]}
+
+
+@pytest.mark.parametrize(("prefix", "newer"), [("x", Locked()), ("", UntypedEvent("Noted", {}, 2))])
+async def test_other_streams_of_the_program_neither_cause_a_warning_nor_hide_one(two, caplog, prefix, newer):
+    journal = two[0]
+    notes = Repository(journal, NOTES, OLD, replica_id="old", prefix=prefix)
+    projection = listing(journal, InMemory(dict), Noted, accepted_by=notes)
+    await write(journal, Locked(), stream_id="door")
+    await projection.catch_up()
+    assert "newer code" not in caplog.text
+    for _ in range(2):
+        await write(journal, newer)
+        await projection.catch_up()
+    assert caplog.text.count("stream 'x', which newer code has written") == 1
 
 
 async def test_a_target_that_cannot_be_rebuilt_warns_and_goes_on_after_the_upgrade(two, caplog):

@@ -140,7 +140,9 @@ class Cluster:
             self._countdown = None
 
     async def _observe(self, machine: Machine, moment: Moment, content: Content) -> None:
-        if moment == "after":
+        if moment == "before":
+            await self.watch.wait_for_turn(machine)
+        elif moment == "after":
             self.commits += 1
             if content != "offset":
                 self.watch.note_commit(machine)

@@ -3,13 +3,15 @@
 A count of commits cannot tell an endless exchange from an import: a limit that ends the first within seconds also
 ends the second. So the watch delays all messages for a moment, and looks at what the nodes do. Nodes that only answer
 each other fall silent, and get a low limit. A worker with work of its own goes on, and gets a high limit.
+A worker that waits for quorums falls silent too. So before the low limit applies, each node gets a turn to write alone.
 
 Commits count within a *burst*, which ends when no node writes for `QUIET_SECONDS`. So periodic work never adds up.
 """
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass, field
 
@@ -78,6 +80,7 @@ class WritingWatch:
         self.stored = self.samples = 0
         self._awaited_by_calls: list[object] = []
         self._judging: asyncio.Task[None] | None = None
+        self._held: dict[str, asyncio.Event] = {}  # by node, the event that lets it commit again
 
     @property
     def is_delaying(self) -> bool:
@@ -87,6 +90,11 @@ class WritingWatch:
     def note_end_of_call(self) -> None:
         """Allow the workers to handle what is stored now."""
         self.stored = max(max(machine.written) for machine in self._machines)
+
+    async def wait_for_turn(self, machine: Machine) -> None:
+        """Delay a commit while another node writes alone."""
+        if released := self._held.get(machine.name):
+            await released.wait()
 
     def note_commit(self, machine: Machine) -> None:
         """Count a commit of events or keys."""
@@ -122,18 +130,27 @@ class WritingWatch:
         elif len(burst.sample) == 1 or await self._writes_without_messages(QUIET_SECONDS):
             burst.by_workers += burst.sample.total()
         else:
-            burst.answers += burst.sample.total()
+            await self._count_answers(burst)
         burst.sample.clear()
         self.samples += 1
         self._check_limits(burst)
         self._loop.skip(_SAMPLE_SECONDS)  # writing takes time, and a timer may be what ends it
         self._judging, self._written_at = None, self._loop.now
 
+    async def _count_answers(self, burst: _Burst) -> None:
+        burst.answers += burst.sample.total()
+        if burst.answers < ANSWERS_MAX // self._divisor + 3 * self.stored:
+            return
+        # The turns come only now, and decide at once: a node that resolves a conflict alone ends an endless exchange.
+        if await self._one_writes_alone(sorted(burst.sample)):
+            burst.by_workers += burst.answers
+            burst.answers = 0
+        else:
+            self._fail(_ANSWERING)
+
     def _check_limits(self, burst: _Burst) -> None:
         is_long = self._loop.now - burst.since >= WORKER_SECONDS_MAX / self._divisor
-        if burst.answers >= ANSWERS_MAX // self._divisor + 3 * self.stored:
-            self._fail(_ANSWERING)
-        elif is_long or burst.by_workers >= WORKER_COMMITS_MAX // self._divisor + 10 * self.stored:
+        if is_long or burst.by_workers >= WORKER_COMMITS_MAX // self._divisor + 10 * self.stored:
             self._fail("workers write without a pause. Do they answer each other's changes, or their own, for ever?")
         elif burst.by_calls >= CALL_COMMITS_MAX // self._divisor:
             self._fail("the call does not end. Does it write in a loop, or do workers answer each other for ever?")
@@ -146,13 +163,33 @@ class WritingWatch:
 
     async def _writes_without_messages(self, pause_seconds: float) -> bool:
         with self._network.delaying():
-            at_first = self._commits.total()
-            await asyncio.sleep(pause_seconds)  # the nodes answer what they have received
-            answered = self._commits.total()
-            if answered - at_first >= _SAMPLE_COMMITS:
-                return True
-            await asyncio.sleep(pause_seconds)
-            return self._commits.total() > answered
+            return await self._keeps_writing(pause_seconds)
+
+    async def _one_writes_alone(self, writers: list[str]) -> bool:
+        for writer in writers:
+            with self._holding_all_but(writer):
+                if await self._keeps_writing(QUIET_SECONDS):
+                    return True
+        return False
+
+    @contextmanager
+    def _holding_all_but(self, writer: str) -> Iterator[None]:
+        released = asyncio.Event()
+        self._held = {machine.name: released for machine in self._machines if machine.name != writer}
+        try:
+            yield
+        finally:
+            self._held = {}
+            released.set()
+
+    async def _keeps_writing(self, pause_seconds: float) -> bool:
+        at_first = self._commits.total()
+        await asyncio.sleep(pause_seconds)  # the nodes answer what they have received
+        answered = self._commits.total()
+        if answered - at_first >= _SAMPLE_COMMITS:
+            return True
+        await asyncio.sleep(pause_seconds)
+        return self._commits.total() > answered
 
     def _fail(self, reason: str) -> None:
         self._loop.fail(EndlessWritingError(f"the nodes never stop writing: {reason}"))

@@ -84,8 +84,9 @@ class GuardedLoop(WallClockLoop):
             idle_seconds = BUSY_TURN_SECONDS
         if idle_seconds is None or self.now + idle_seconds > self._deadline:
             self._end_with(
-                f"{self._activity} has not ended after {STEP_SECONDS_MAX} virtual seconds. It may wait for a node that"
-                " it cannot reach, or for a real thread, process or socket, which virtual time does not wait for"
+                f"{self._activity} has not ended after {STEP_SECONDS_MAX} virtual seconds. It may wait for a lock, for"
+                " a node that it cannot reach, or for a real thread, process or socket, which virtual time does not"
+                " wait for"
             )
         super().begin_turn(idle_seconds)
 

@@ -45,6 +45,16 @@ def test_nodes_that_answer_each_other_for_ever_fail_with_a_short_story(action, p
     assert len(steps) <= 2
 
 
+def test_answers_that_wait_for_a_majority_are_still_answers():
+    async def answer(node):
+        name = node.replica_id
+        async for update in node.replicator.updates("editor"):
+            if update.value.value not in (None, name):
+                await node.replicator.update("editor", LWWRegister, lambda it: it.assign(name), replicas="majority")
+
+    assert "for ever. Let only one" in long_story_of(with_task(answer), {count: {}}, prepare=sign)
+
+
 def test_a_worker_that_answers_itself_for_ever_fails():
     async def answer(node):
         async for _ in node.replicator.updates("visits"):
@@ -73,11 +83,12 @@ def test_an_action_that_writes_for_ever_fails():
     assert "the call does not end" in long_story_of(open_node, {flood: {}})
 
 
-def test_one_commit_may_give_each_node_much_work():
+@pytest.mark.parametrize("replicas", [1, "majority"])
+def test_one_commit_may_give_each_node_much_work(replicas):
     async def work(node):
         await node.replicator.wait_until("editor", lambda editor: editor.value)
         for _ in range(MANY):
-            await count(node)
+            await node.replicator.update("visits", GCounter, GCounter.increment, replicas=replicas)
 
     async def all_is_done(node, _calls):
         return await visits(node) >= 2 * MANY

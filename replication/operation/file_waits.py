@@ -7,6 +7,7 @@ from math import inf
 import anyio
 
 from calliope.errors import JournalError
+from calliope.runtime.event_loop import EventLoop
 from calliope.runtime.waking import Changes
 from replication.engine.files.peer import Peer
 from replication.operation.file_upkeep import FileUpkeep
@@ -26,9 +27,11 @@ class FileWaits:
     def __init__(self, upkeep: FileUpkeep, syncing: Syncing, why_alone: Callable[[], str]) -> None:
         self._upkeep, self._syncing, self._why_alone = upkeep, syncing, why_alone
         self._exchange, self._stock = upkeep.exchange, upkeep.stock
+        self._loop = EventLoop()
 
     async def fetch(self, file_id: str, deadline: float) -> str:
         """Wait until a file is here."""
+        self._loop.check_running()  # before anything is sent, which would start tasks in the caller's loop
         exchange, puller, arrivals = self._exchange, self._exchange.puller, self._upkeep.arrivals
 
         def obstacle() -> str:
@@ -118,6 +121,7 @@ class FileWaits:
         changes: Changes | None = None,
     ) -> str:
         """Wait for a condition, which gets the peers that have ended a round. An obstacle counts when all have."""
+        self._loop.check_running()
         exchange, rounds, pause = self._exchange, dict[Peer, int](), LOOK_SECONDS / 32
         may_connect = self._syncing.patience()
         while True:

@@ -30,7 +30,7 @@ def app(tmp_path):
     """A node whose loop stands still during the test, like that of a module's fixture under pytest-asyncio."""
 
     async def opened():
-        node = await stack.enter_async_context(Node.open("memory://", replica_id="a"))
+        node = await stack.enter_async_context(Node.open("memory://", replica_id="a", files=tmp_path / "files"))
         records = await stack.enter_async_context(Records.open(node, tmp_path / "index.db"))
         tasks = await records.collection("tasks", Task)
         await tasks.insert(Task(1), id="first")
@@ -64,14 +64,20 @@ async def check_unchanged(app):
     assert await app.tasks.find() == {"first": Task(1)}
 
 
-async def edit(app):
+async def edit(app, hours=1):
     async with app.tasks.edit("first") as task:
-        task.hours += 1
+        task.hours += hours
 
 
 async def transact(app):
     async with app.records.transaction() as transaction:
         await transaction.insert(app.tasks, Task(2))
+
+
+async def update_with_value(app, change):
+    visits = await app.keys.get("visits", GCounter)
+    change(visits)
+    await app.keys.update("visits", visits)
 
 
 def check_refused(call):
@@ -94,7 +100,12 @@ WRITES_AND_WAITS = {
     "transaction": transact,
     "delete a record": lambda app: app.tasks.delete("first"),
     "watch": lambda app: app.tasks.watch().run_collect(),
-    "collection": lambda app: app.records.collection("more", Task),
+    "replace": lambda app: app.tasks.replace("first", Task(2), was=Task(1)),
+    "update with a value": lambda app: update_with_value(app, GCounter.increment),
+    "quorum without a change": lambda app: app.keys.update("visits", GCounter, lambda _: None, replicas=2),
+    "remove": lambda app: app.node.remove("b"),
+    "leave": lambda app: app.node.leave(),
+    "close": lambda app: app.node.__aexit__(None, None, None),
     "watch_sync_status": lambda app: app.node.watch_sync_status().run_collect(),
 }
 
@@ -109,6 +120,60 @@ def test_reads_that_wait_for_nothing_work(app):
         await asyncio.gather(check_unchanged(app), check_unchanged(app), app.records.sql("SELECT 1"))
 
     asyncio.run(asyncio.wait_for(read_concurrently(), PATIENCE_SECONDS))
+
+
+def test_writes_that_change_nothing_work(app):
+    async def change_nothing():
+        await app.keys.update("visits", GCounter, lambda _: None)
+        await update_with_value(app, lambda _: None)
+        await app.keys.delete("missing")
+        await edit(app, hours=0)
+        await app.tasks.replace("first", Task(1), was=Task(1))
+        await app.tasks.settle("first")
+        await app.tasks.delete("missing")
+        async with app.records.transaction():
+            assert await app.tasks.get("first") == Task(1)
+
+    asyncio.run(asyncio.wait_for(change_nothing(), PATIENCE_SECONDS))
+
+
+def test_a_collection_outlives_the_loop_that_declared_it(app):
+    async def insert_and_wait_for_the_index():
+        await more.insert(Task(2))
+        await until(lambda: app.records._backend.tables.followed["more"].row_count)
+
+    more = asyncio.run(app.records.collection("more", Task))
+    app.run(insert_and_wait_for_the_index())
+
+
+def test_a_node_outlives_the_loop_that_added_its_first_file(app):
+    photo = asyncio.run(app.node.files.add(b"photo"))
+    app.run(app.keys.update("photos", GCounter, GCounter.increment))
+    app.run(until(lambda: app.node._file_upkeep._has_scanned))
+    assert app.run(app.node.files.fetch(photo)).read_bytes() == b"photo"
+
+
+def test_closing_records_in_another_loop_explains_itself(app, tmp_path):
+    stack = AsyncExitStack()
+    app.run(stack.enter_async_context(Records.open(app.node, tmp_path / "second.db")))
+    with pytest.raises(RuntimeError, match="opened in another event loop"):
+        asyncio.run(asyncio.wait_for(stack.aclose(), PATIENCE_SECONDS))
+
+
+def test_a_download_is_refused_while_the_loop_of_its_node_stands_still(tmp_path):
+    async def opened(name, **options):
+        node = Node.open("memory://", replica_id=name, files=tmp_path / name, **options)
+        return await stack.enter_async_context(node)
+
+    with asyncio.Runner() as home:
+        stack = AsyncExitStack()
+        keeper = home.run(opened("keeper", listen="127.0.0.1:0"))
+        device = home.run(opened("device", peers=[keeper.address]))
+        photo = home.run(keeper.files.add(b"photo"))
+        home.run(device.files.missing())
+        home.run(device.sync())
+        check_refused(device.files.fetch(photo))
+        home.run(stack.aclose())
 
 
 def test_updates_of_a_prefix_cannot_continue_in_another_loop(app):
@@ -146,6 +211,6 @@ def test_the_node_of_the_manual_stays_open_across_cells(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     names = {}
     with asyncio.Runner() as kernel:  # each cell is a task of its own
-        for cell in (first, later, last, first, later, "visits = await node.replicator.find('visits')", last):
+        for cell in (first, later, first, last, first, later, "visits = await node.replicator.find('visits')", last):
             kernel.run(eval(compile(cell, "cell", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names))
     assert names["visits"].value == 2

@@ -14,6 +14,9 @@ from replication.core.messages import Digest, Fence, Message
 ROUNDS = 2
 """For how many gossip rounds the connection stays open, so that the peer can read the message."""
 
+REMOVED = "was removed from the cluster"
+"""Why a removed peer is refused."""
+
 
 class Farewells:
     """Sends peers a last message, and refuses them soon afterwards.
@@ -45,7 +48,7 @@ class Farewells:
         removed = own.replica_id if self._members.are_we_removed else peer
         fence = Fence(removed, self._members.fences[removed])
         digest = Digest(own, self._holdings.reported_floor, fences=(fence,))
-        self.part(peer, digest, "was removed from the cluster", effects)
+        self.part(peer, digest, REMOVED, effects)
 
     def part(self, peer: str, message: Message, reason: str, effects: Effects) -> None:
         """Send a last message to a connected peer that has no link, and refuse it later for a reason."""

@@ -29,7 +29,12 @@ async def sealed(keys: KeySpace, log_ids: Iterable[str]) -> list[str]:
     return [log_id for log_id in sorted(perhaps_sealed(keys, log_ids)) if await _is_sealed(keys, log_id)]
 
 
+async def seal_number(keys: KeySpace, log_id: str) -> int:
+    """Return the number of the entry that seals a log; 0 if no seal is known."""
+    return (await keys.state(SEALS + log_id)).entries.get(log_id, 0) if keys.may_exist(SEALS + log_id) else 0
+
+
 async def _is_sealed(keys: KeySpace, log_id: str) -> bool:
-    number = (await keys.state(SEALS + log_id)).entries.get(log_id, 0)
+    number = await seal_number(keys, log_id)
     # The key alone is not enough: a snapshot brings it before the states of most other keys.
     return 0 < number <= keys.store.vector[log_id]

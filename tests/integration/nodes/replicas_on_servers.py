@@ -18,7 +18,7 @@ from crdts import GCounter, ORSet, VersionVector
 from replication import Node
 from tests.helpers.marks import reboot
 from tests.helpers.waiting import until
-from tests.integration.nodes.journal_clerks import clerks
+from tests.integration.nodes.journal_clerks import STREAM, clerks
 from tests.integration.nodes.node_processes import ReplicaProcess, converged, replica_processes
 
 PATIENCE_SECONDS = 300.0
@@ -269,26 +269,33 @@ async def check_that_waits_cover_other_processes(url: str) -> None:
 
 
 async def check_that_a_leaving_log_is_forgotten(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its deleted key leaves no record, and what another handle of the journal writes during the seal arrives."""
+    """Its deleted key leaves no record, and what another process writes during the seal arrives."""
     async with (
         Node.open(f"{url}x", replica_id="berlin", listen="127.0.0.1:0") as berlin,
         Node.open(url, replica_id="oslo", peers=[berlin.address]) as oslo,
-        Journal.open(url) as other,
     ):
         await oslo.replicator.update("visits", GCounter, GCounter.increment, replicas=2, timeout=PATIENCE_SECONDS)
         append = replica_store_of(oslo).append_operations
+        acknowledged: list[str] = []
 
-        async def append_after_the_clerk(changes: Any) -> Any:
-            await other.replicated_event_stream("s", Written, replica_id="clerk").persist(Written("meanwhile"))
-            return await append(changes)
+        async def append_beside_a_clerk(changes: Any) -> Any:
+            with clerks(url, ["clerk"]) as (pipe,):
+                acknowledged.append(await anyio.to_thread.run_sync(pipe.recv))
+                appended = await append(changes)
+                pipe.send("end")
+                with suppress(EOFError):
+                    while True:
+                        acknowledged.append(await anyio.to_thread.run_sync(pipe.recv))
+            return appended
 
         async def is_forgotten() -> bool:
             await berlin.replicator.checkpoint()
             return not await replica_store_of(berlin).states(prefix="visits", limit=1)
 
-        monkeypatch.setattr(oslo.journal.store, "append_operations", append_after_the_clerk)
+        monkeypatch.setattr(oslo.journal.store, "append_operations", append_beside_a_clerk)
         monkeypatch.setattr("replication.operation.sealing.PATIENCE_SECONDS", PATIENCE_SECONDS)
         await oslo.leave(PATIENCE_SECONDS)
-        assert await names(berlin) == ["meanwhile"]
+        assert acknowledged
+        assert await names(berlin, STREAM) == acknowledged
         await berlin.replicator.delete("visits")
         await until(is_forgotten, pause=0.1)

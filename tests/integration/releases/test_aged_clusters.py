@@ -19,11 +19,6 @@ PODS = [f"pod-{number:02}" for number in range(2 * DEPARTED_MIN + 2)]
 """Enough for two rows of former members, of which one implies the other."""
 
 
-@pytest.fixture(autouse=True)
-def _slow_leavers(site):
-    site.expected_warnings += ["pod-.* was removed from the cluster"]  # if a pod takes two of the short rounds to stop
-
-
 def old_journal(folder: Path) -> str:
     """Return a journal with enough ended logs for differences and large vectors. As many real pods take too long."""
 
@@ -84,6 +79,8 @@ def test_old_nodes_follow_a_cluster_while_it_ages_and_join_it_afterwards(old, ne
 
 
 def test_a_hub_of_either_release_serves_an_aged_space(releases, old, new, site, ledger, tmp_path):
+    if releases[0] is old:  # it warns if a pod takes two of the short rounds to stop
+        site.expected_warnings.append("pod-.* was removed from the cluster")
     hub = site.hub().start(releases[0])
     hub.do("add_space")
     secret = hub.do("add_device", "van")

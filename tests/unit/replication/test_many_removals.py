@@ -64,4 +64,4 @@ def test_more_removals_than_fit_in_a_digest_are_told_in_several(ordered):
 def test_the_removals_of_one_digest_are_stored_together():
     anna = Replica().meet("ben")
     stored = anna.stored_while(lambda: anna.hear("ben", digest("ben", fences=fences(3))))
-    assert sorted(persist.name for persist in stored if isinstance(persist, Remember)) == ["fences", "members"]
+    assert sorted(persist.name for persist in stored if isinstance(persist, Remember)) == ["fences"]

@@ -1,6 +1,7 @@
 """A leaving log seals itself, so its deleted keys leave nothing. The seal never stands in the way of the leave."""
 
 import gzip
+import logging
 from functools import partial
 
 import anyio
@@ -79,6 +80,38 @@ async def test_a_write_that_is_concurrent_with_the_forgetting_of_sealed_logs_sta
     await add(b, "late", 2)
     await b.sync()
     assert await elements(a) == await elements(b) == {"late"}
+
+
+@pytest.mark.parametrize("writers", ["", "a", "ab"])
+@pytest.mark.parametrize("crdt", [GCounter, ORSet])
+@in_virtual_time
+async def test_two_replicas_forget_a_key_concurrently_and_create_it_again(cluster, crdt, writers):
+    async def write(name, replicas=1):
+        change = GCounter.increment if crdt is GCounter else lambda names: names.add(name)
+        await cluster.nodes[name].replicator.update("set2", crdt, change, replicas=replicas)
+
+    async def append_after_the_cut(append, changes):
+        cluster.part("a", "b")
+        return await append(changes)
+
+    a, b, c = await cluster.form("abc")
+    await write("c", 3)
+    await c.replicator.delete("set2", replicas=3)
+    for store in (a.journal.store, b.journal.store):
+        store.append_operations = partial(append_after_the_cut, store.append_operations)
+    await c.leave()
+    assert await records_after_upkeep(a, b) == ["set", "set"]
+    for name in writers:
+        await write(name)
+    for store in (a.journal.store, b.journal.store):
+        del store.append_operations
+    assert not a.journal.store.vector[b.journal.store.log_id]
+    cluster.network.heal()
+    for node in (a, b):
+        merged = await node.replicator.get("set2", crdt, replicas=2, timeout=60)
+        assert merged.value == (len(writers) if crdt is GCounter else set(writers))
+    await b.replicator.delete("set2")
+    assert await records_after_upkeep(a, b) == ["set", "set"]
 
 
 @in_virtual_time
@@ -165,6 +198,61 @@ async def test_a_node_leaves_although_no_peer_can_store_its_seal(cluster):
         del node.journal.store.receive
     await add(a, "later", "all")
     assert "later" in await b.replicator.get("set", ORSet, replicas="all")
+
+
+@pytest.mark.parametrize("pause", [0, 1, 10])
+@in_virtual_time
+async def test_a_second_node_leaves_although_no_peer_can_store_the_seal_of_the_first(cluster, pause):
+    a, b, c = await cluster.form("abc")
+    await add(b, "second", 3)
+    receive = a.journal.store.receive
+    hinder(a, "receive", error=StorageFullError)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(c.leave)
+        await anyio.sleep(pause)
+        await b.leave()
+    a.journal.store.receive = receive
+    assert await removed(a) == {"b", "c"}
+    await a.replicator.update("set2", GCounter, GCounter.increment, replicas="all")
+    await a.replicator.delete("set2")
+    assert await records_after_upkeep(a) == ["set"]  # the lost seals do not hold back the stable version
+
+
+@in_virtual_time
+async def test_a_second_node_must_hand_over_the_write_before_the_seal_of_the_first(cluster):
+    a, b, c = await cluster.form("abc")
+    hinder(a, "receive", error=StorageFullError)
+    await add(c, "second", 2)
+    await c.leave()
+    with pytest.raises(HandoverError):
+        await b.leave()
+
+
+@pytest.mark.parametrize("slow", ["a", "b", "ab"])
+@in_virtual_time
+async def test_a_leave_with_a_seal_waits_for_two_commits_of_each_node(cluster, slow):
+    cluster.settings = Settings(gossip_interval_seconds=30, suspect_after_seconds=100, dead_after_seconds=300)
+    a, b = await cluster.form("ab")
+    for name in slow:
+        for method in ("append_operations", "receive", "remember"):
+            hinder(cluster.nodes[name], method, seconds=1)
+    began = anyio.current_time()
+    await b.leave()
+    assert anyio.current_time() - began < 2 * len(slow) + 0.5
+    assert await stored_keys(a, SEALS)
+
+
+@pytest.mark.parametrize("leavers", ["a", "c", "bc"])
+@in_virtual_time
+async def test_nodes_that_are_slow_to_store_their_removal_cause_no_warning(cluster, caplog, leavers):
+    cluster.settings = Settings(gossip_interval_seconds=0.1)
+    await cluster.form("abc")
+    async with anyio.create_task_group() as tasks:
+        for name in leavers:
+            hinder(cluster.nodes[name], "remember", seconds=1)
+            tasks.start_soon(cluster.nodes[name].leave)
+    await anyio.sleep(3)
+    assert [record.message for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
 @pytest.mark.parametrize("timeout", [0.1, 2])

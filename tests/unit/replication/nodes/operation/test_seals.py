@@ -10,6 +10,7 @@ import pytest
 from calliope import StorageError, StorageFullError
 from crdts import GCounter, ORSet
 from replication import HandoverError, Node, Replicator, Settings
+from replication.keys.key_space import KeySpace
 from replication.keys.names import SEALS
 from replication.transports.memory import MemoryNetwork
 from tests.helpers.samples import for_each_sample
@@ -315,6 +316,42 @@ async def test_a_failed_leave_ends_the_log_only_after_a_seal(tmp_path, monkeypat
         async with opened("till") as till:
             second = await till.replicator.update("n", GCounter, GCounter.increment)
     assert (second.log_id != first.log_id) == is_connected
+
+
+@pytest.mark.anyio
+@pytest.mark.slow
+async def test_the_search_after_a_seal_builds_only_the_keys_that_can_be_forgotten(tmp_path, monkeypatch):
+    def opened(name, url="memory://"):
+        transport, settings = network.transport(name, address=name), Settings(gossip_interval_seconds=0.1)
+        return Node.open(url, replica_id=name, transport=transport, peers=["a"], settings=settings)
+
+    async def delete_two_keys(node):
+        await node.replicator._upkeep.stop_writing()  # or it would forget them itself
+        for key in (f"of/{node.replica_id}/1", f"of/{node.replica_id}/2"):
+            await node.replicator.update(key, GCounter, GCounter.increment)
+            await node.replicator.delete(key, replicas=2, timeout=60)
+
+    async def only_the_killed_remain():
+        return await stored_keys(a, "of/") == ["of/killed/1", "of/killed/2"]
+
+    built, look = [], KeySpace.look
+    monkeypatch.setattr("replication.operation.sealing.PATIENCE_SECONDS", 60)
+    async with MemoryNetwork() as network:
+        async with opened("a", tmp_path / "a.db") as a:
+            async with opened("killed") as killed:
+                await delete_two_keys(killed)
+            await a.remove("killed")
+        async with opened("leaver") as leaver:
+            async with opened("a", tmp_path / "a.db") as a:
+                await delete_two_keys(leaver)
+                await a.replicator.checkpoint()
+            async with opened("a", tmp_path / "a.db") as a:  # with an empty cache
+                keys = a.replicator._keys
+                monkeypatch.setattr(keys, "look", lambda key: built.append(key) or look(keys, key))
+                await leaver.replicator.get("other", GCounter, replicas=2, timeout=60)
+                await leaver.leave(240)
+                await until(only_the_killed_remain, pause=0.1)
+    assert {key for key in built if key.startswith("of/")} == {"of/leaver/1", "of/leaver/2"}
 
 
 @pytest.mark.anyio

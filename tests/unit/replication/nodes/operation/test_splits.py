@@ -163,6 +163,22 @@ async def test_members_still_exchange_keys_after_a_replica_that_had_removed_them
 
 
 @in_virtual_time
+async def test_a_withdrawn_removal_brings_back_no_replica_that_the_cluster_has_never_known(cluster):
+    a, c = await cluster.form("ac")
+    cluster.part("a", "cx")
+    await add(await cluster.start("x", "c"), "x", 2)
+    await cluster.stop("x")
+    for remover, name in ((c, "x"), (a, "c")):
+        await remover.remove(name)
+    await cluster.stop("c")
+    await cluster.start("c2", "a", journal_of="c")
+    await anyio.sleep(10)
+    await cluster.stop("c2")
+    returned = await cluster.start("c2", "a")
+    assert {each.replica_id for each in await returned.members() if each.state != "removed"} == {"a", "c2"}
+
+
+@in_virtual_time
 async def test_a_removal_that_no_member_has_heard_of_is_withdrawn_although_the_old_id_stays(cluster):
     a, b, c = await cluster.form("abc")
     cluster.part("ab", "c")

@@ -136,3 +136,8 @@ def test_the_modules_of_a_removed_folder_keep_their_paths():
     moved = {old: new for old, new in MOVED.items() if old.startswith("calliope.domain.projections.sql.")}
     assert moved
     assert all(importlib.import_module(old) is importlib.import_module(new) for old, new in moved.items())
+
+
+@pytest.mark.parametrize(("module", "name"), [("crdts.json_document", "_LastView"), ("crdts.rich_text", "Format")])
+def test_a_module_that_became_a_folder_keeps_the_types_that_pickles_and_annotations_name(module: str, name: str):
+    assert hasattr(importlib.import_module(module), name)

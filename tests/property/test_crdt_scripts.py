@@ -207,7 +207,7 @@ def test_clear_names_a_missing_reset_and_changes_nothing():
 NOT_IN_THE_KIT = {
     **dict.fromkeys(["listen", "use_owners", "_root", "type_name"], "runs no method that an author writes"),
     **dict.fromkeys(
-        ["count", "count_as_seen", "count_as_unseen", "has_seen", "has_seen_any", "having_seen"],
+        ["count", "count_as_seen", "count_as_unseen", "has_seen", "has_seen_any", "having_seen", "own_and_others"],
         "only reads or changes the version",
     ),
     **dict.fromkeys(["highest_clock", "undone_of"], "only for the library's own lists and counters"),

@@ -32,5 +32,5 @@ async def test_further_logs_and_the_roll_call_get_the_time_that_is_left(held, ti
         with monkeypatch.context() as patch:
             patch.setattr(a.replicator, "_agreement", peers)
             patch.setattr(a.replicator, "_clock", peers.clock)
-            await a.replicator._acknowledged(Submitted(VersionToken("a~1", 1), held), "majority", 5)
+            await a.replicator._acknowledged(Submitted(VersionToken("a~1", 1), held), "majority", 5, peers.clock.now())
     assert peers.timeouts == timeouts

@@ -4,10 +4,11 @@ import shutil
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import apsw
 import pytest
 
 from calliope import CorruptJournalError, Journal, JournalFormatError, StorageError, UntypedEvent
-from calliope.stores.sqlite import Durability
+from calliope.stores.sqlite import Durability, opening
 from calliope.stores.sqlite.connection import close_quietly, connected
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.verification import verify_journal
@@ -187,3 +188,25 @@ def test_syncs_reach_the_disk_on_systems_with_a_full_sync_option(tmp_path: Path,
     assert connection.pragma("fullfsync") == durable
     assert connection.pragma("checkpoint_fullfsync") == durable
     close_quietly(connection)
+
+
+class MeetingACommit:
+    """A connection whose first count of the log's frames is refused, as while another process commits."""
+
+    def __init__(self, connection: apsw.Connection) -> None:
+        self._connection, self._errors = connection, [apsw.BusyError("database is locked")]
+
+    def __getattr__(self, name: str):
+        return getattr(self._connection, name)
+
+    def wal_checkpoint(self, **options):
+        if self._errors:
+            raise self._errors.pop()
+        return self._connection.wal_checkpoint(**options)
+
+
+async def test_opening_waits_for_the_commit_of_another_process(tmp_path: Path, monkeypatch) -> None:
+    await persist(tmp_path / "journal.db", 2)
+    held = opening._held
+    monkeypatch.setattr(opening, "_held", lambda connection, journal_id: held(MeetingACommit(connection), journal_id))
+    assert await count_of(tmp_path / "journal.db") == 2

@@ -9,7 +9,7 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future
-from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 from itertools import takewhile
 from typing import Any, ParamSpec, TypeVar, cast
@@ -21,6 +21,7 @@ from calliope.flow import Source
 from calliope.runtime.forks import fork_count
 from calliope.synchronous.greenlets import has_gevent_threads, start_real_thread, wait_in_greenlet, warn_of_eventlet
 from calliope.synchronous.iteration import SourceIterator, SourceRun
+from calliope.synchronous.worker_pools import own_worker_pool
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -168,7 +169,8 @@ class ThreadBridge(Bridge):
 
         def run() -> None:
             try:
-                asyncio.run(serve())
+                with own_worker_pool() if has_gevent_threads() else nullcontext():
+                    asyncio.run(serve())
             except BaseException as error:  # such as a lack of file descriptors
                 if started.done():
                     raise

@@ -155,6 +155,40 @@ print(use() - max(use() for _ in range(3)))
     assert output_of(program, tmp_path) == "0\n"
 
 
+def test_a_journal_opens_again_after_its_block(tmp_path, url):
+    program = """
+for _ in range(3):
+    with journal:
+        print(pay())
+"""
+    assert output_of(program, tmp_path, url).split() == ["1", "2", "3"]
+
+
+def test_no_loop_gets_a_worker_of_another_thread(tmp_path):
+    program = """
+import anyio
+from calliope.synchronous import background_loop
+thread_id = monkey.get_original("_thread", "get_ident")
+async def check():
+    os.write(1, b"%r " % (await anyio.to_thread.run_sync(thread_id) == thread_id()))
+def take_turns():
+    anyio.run(check)
+    with background_loop() as first:
+        first.call(check)
+        with background_loop() as second:
+            second.call(check)
+            anyio.run(check)
+        first.call(check)
+    anyio.run(check)
+take_turns()
+if not (child := os.fork()):
+    take_turns()
+    os._exit(0)
+os.waitpid(child, 0)
+"""
+    assert output_of(program, tmp_path).split() == ["True"] * 12
+
+
 def test_a_patch_after_the_import_is_refused_by_name(tmp_path):
     done = run(SITE + PATCH + "pay()", tmp_path)
     assert "RuntimeError: gevent patched this process after Calliope was imported" in done.stderr

@@ -3,6 +3,7 @@
 import asyncio
 from datetime import UTC, datetime, timedelta
 from itertools import count, islice
+from unittest.mock import patch
 
 from calliope.domain import (
     Complete,
@@ -73,7 +74,8 @@ async def stored_keys(kind, bench, size):
     await rested(node)
     node = await bench.restarted(opened, lambda node: counting(node)(0))
     await fill(store if kind != "ids" else lambda number: store(2 * size + number), 600)  # loads the hidden keys
-    await rested(node)
+    with patch("replication.keys.stored_keys.REST_SECONDS", 0):  # a pause in the scan of the keys looks like its end
+        await rested(node)
     await bench.each("get", lambda number: node.replicator.get(f"k/{number}/", GCounter))
     await bench.each("keys(prefix)", lambda number: listed(node.replicator.keys(f"k/{size - 1 - number}/")))
     if kind == "expiring":

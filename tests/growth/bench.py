@@ -19,8 +19,10 @@ from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import repeat
 from pathlib import Path
+from unittest.mock import patch
 
 import apsw
+from anyio._backends import _asyncio as anyio_backend
 
 from calliope import Journal
 from replication import Node
@@ -70,11 +72,12 @@ class Bench:
         threading.setprofile(self._note_call)
         apsw.connection_hooks.append(self._watch)
         try:
-            async with self._stack:
-                try:
-                    await story(self, size)
-                finally:
-                    await self.cancel()
+            with new_worker_threads():
+                async with self._stack:
+                    try:
+                        await story(self, size)
+                    finally:
+                        await self.cancel()
         finally:
             apsw.connection_hooks.remove(self._watch)
             threading.setprofile(None)
@@ -192,6 +195,16 @@ class Bench:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@contextmanager
+def new_worker_threads():
+    """Keep anyio from reusing the workers of earlier loops, as it does since 4.17. Only new threads are profiled."""
+    if not hasattr(anyio_backend, "WorkerThreadPool"):
+        yield
+        return
+    with patch.object(anyio_backend, "_threadpool", anyio_backend.WorkerThreadPool()):
+        yield
 
 
 async def quiet():

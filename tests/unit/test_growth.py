@@ -2,6 +2,7 @@
 
 from contextlib import closing
 
+import anyio.to_thread
 import apsw
 import pytest
 
@@ -29,6 +30,11 @@ async def calls_for_each(bench, size):
             abs(number)
 
 
+async def calls_in_a_worker(bench, size):
+    with bench.counting("operation"):
+        await anyio.to_thread.run_sync(lambda: [abs(number) for number in range(10 * size)])
+
+
 async def steps_for_each(bench, size):
     with closing(apsw.Connection(":memory:")) as connection, bench.counting("operation"):
         connection.execute(
@@ -43,7 +49,8 @@ async def bytes_for_each(bench, size):
 
 
 @pytest.mark.parametrize(
-    ("story", "unit"), [(calls_for_each, "calls"), (steps_for_each, "steps"), (bytes_for_each, "bytes")]
+    ("story", "unit"),
+    [(calls_for_each, "calls"), (calls_in_a_worker, "calls"), (steps_for_each, "steps"), (bytes_for_each, "bytes")],
 )
 def test_a_cost_that_grows_fails_its_row(story, unit):
     with pytest.raises(AssertionError, match=rf"operation: .* {unit}, allowed is 2 times"):

@@ -30,7 +30,6 @@ def test_an_old_device_returns_to_a_hub_that_has_compacted_without_it(old, new, 
 
 @pytest.mark.releases("0.4.0")
 def test_a_hub_of_0_4_0_confirms_that_a_key_has_expired(old, new, site):
-    site.expected_warnings.append("reads at a majority rely on replica hub")  # a guess of that release
     hub = site.hub().start(old)
     hub.do("add_space")
     for name in ("van", "spare", "till"):

@@ -7,8 +7,6 @@ from tests.integration.releases.driver import CommandError, Replica, checked_out
 
 pytestmark = pytest.mark.soak
 
-UNCHECKED = "too few members have been there since its start"  # only 0.4.0 logs this
-
 HOUR = 3600
 
 
@@ -24,7 +22,6 @@ def see(states: dict[str, str], *replicas: Replica) -> None:
 
 
 def test_three_nodes_share_quorums_deletions_erasures_and_offline_writes(releases, site, ledger):
-    site.expected_warnings.append(UNCHECKED)  # it reads at a majority right after a start
     one, other = releases
     berlin = site.node("berlin").start(one)
     lisbon = site.node("lisbon", peers=[berlin]).start(other)
@@ -146,7 +143,6 @@ def test_an_old_member_follows_when_a_sealed_log_is_forgotten(old, new, site, le
 
 
 def test_a_cluster_is_upgraded_node_by_node(old, new, site, ledger):
-    site.expected_warnings.append(UNCHECKED)  # it reads at a majority right after a start
     berlin = site.node("berlin").start(old)
     lisbon = site.node("lisbon", peers=[berlin]).start(old)
     oslo = site.node("oslo", peers=[berlin, lisbon]).start(old)

@@ -68,6 +68,7 @@ class Progress:
         needs: changes whenever the view may need other work than before: a rebuild, or an erasure of its files.
         replay_at: the position of the last replay that has begun in a view without rollback. Until that position is
             reached, the view may lack events of one stream.
+        stop_count: how many runs have ended. It tells of a stop that came while a waiter did something else.
     """
 
     def __init__(self, name: str, setbacks: Callable[[], int] = int) -> None:
@@ -80,6 +81,7 @@ class Progress:
         self.is_fed = False
         self.needs = Changes()
         self.replay_at = 0
+        self.stop_count = 0
         self._order_waiter_count = 0
         self._order_wanted = Changes()
         self._moves = Changes()
@@ -198,6 +200,7 @@ class Progress:
 
     def stop(self) -> None:
         """Note that the projection has stopped, and end all waits."""
+        self.stop_count += 1
         self._parked = None
         self._is_live = self.is_fed = False
         self.state = ProjectionState.STOPPED

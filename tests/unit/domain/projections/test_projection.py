@@ -17,6 +17,7 @@ from calliope.domain.projections.offsets import JournalOffsets
 from calliope.domain.projections.progress import ProjectionState
 from calliope.domain.projections.projection import Projection
 from calliope.domain.projections.target import AtLeastOnce, InMemory
+from calliope.domain.projections.waiting import Waiting
 from tests.unit.domain.projections.of_numbers import (
     Counted,
     Happened,
@@ -142,6 +143,36 @@ async def test_waiting_for_a_projection_fails_when_it_is_stopped(journal):
         await projection.stop()
 
     assert errors == [(2, 1)]
+
+
+async def test_a_waiter_notices_a_stop_that_came_while_it_read_the_view(journal, monkeypatch):
+    projection = Projection("held", journal, InMemory(list), batch=1)
+    begun, hold = anyio.Event(), anyio.Event()
+    read, reads = Waiting._has_seen_elsewhere, []
+
+    @projection.on(Counted)
+    async def count(record, numbers):
+        begun.set()
+        await hold.wait()
+
+    async def slow_read(waiting, position):
+        reads.append(await read(waiting, position))
+        assert len(reads) < 5, "the waiter has missed the stop"
+        if len(reads) == 1:
+            async with projection.running():
+                await begun.wait()
+                hold.set()
+        return reads[-1]
+
+    monkeypatch.setattr(Waiting, "_has_seen_elsewhere", slow_read)
+    await journal.event_stream("a", Happened).persist(counted(1, 2))
+    with pytest.raises(ProjectionStoppedError) as caught:
+        await projection.wait_for(2)
+    assert (caught.value.wanted, caught.value.seen) == (2, 1)
+
+    monkeypatch.undo()
+    with pytest.raises(ProjectionTimeoutError):  # a later waiter waits for the next run
+        await projection.wait_for(2, timeout=0.05)
 
 
 async def test_leaving_the_block_finishes_the_event_under_way_and_begins_no_other(journal):

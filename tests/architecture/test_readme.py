@@ -55,6 +55,26 @@ def test_every_example_of_the_readme_prints_what_its_comments_say_in_two_runs(bl
         assert [line.rpartition(": ")[2] for line in result.stdout.splitlines()] == promised
 
 
+STOPPED_WORKER = """
+from datetime import timedelta
+from calliope import Journal
+from calliope.domain import Every
+
+async def main():
+    async def deploy(run):
+        signal.raise_signal(signal.SIGTERM)
+
+    async with Journal.open("memory://") as journal:
+        scheduler = Scheduler(journal, "office", {"deploy": deploy})
+        await scheduler.schedule("deploy", "deploy", Every(timedelta(seconds=0.1)))
+        await work(scheduler)
+    print("stopped")
+
+asyncio.run(main())
+"""
+"""Calls the manual's worker, which is only a function, and stops it as a deployment would."""
+
+
 @pytest.fixture(scope="module")
 def runner() -> Iterator[ForkServer]:
     with ForkServer("tests.architecture.example_runner") as server:
@@ -65,7 +85,7 @@ def runner() -> Iterator[ForkServer]:
 @pytest.mark.parametrize("block", parameters_of(PAGES[1:]))
 def test_every_example_of_the_docs_runs_as_written(block: str, runner: ForkServer, tmp_path: Path) -> None:
     example = tmp_path / "example.py"
-    example.write_text(block)
+    example.write_text(block + STOPPED_WORKER if "async def work(scheduler" in block else block)
 
     expected_warnings = ["is parked at position"] if "parked" in block else []
 

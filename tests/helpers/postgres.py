@@ -50,9 +50,7 @@ class OwnServer(PostgresServer):
     def kill(self) -> None:
         """Kill all of its processes with SIGKILL, at once."""
         processes = self._processes()
-        for process in processes:
-            with suppress(psutil.NoSuchProcess):  # the remaining processes exit once the first is gone
-                process.kill()
+        _send_to_all(processes, signal.SIGKILL)
         psutil.wait_procs(processes, timeout=30)
 
     def stop(self) -> None:
@@ -74,17 +72,21 @@ class OwnServer(PostgresServer):
     def hanging(self) -> Iterator[None]:
         """Suspend all server processes during the block: connections stay open, nothing is answered."""
         stopped = self._processes()
-        for process in stopped:
-            process.suspend()
+        _send_to_all(stopped, signal.SIGSTOP)
         try:
             yield
         finally:
-            for process in stopped:
-                process.resume()
+            _send_to_all(stopped, signal.SIGCONT)
 
     def _processes(self) -> list[psutil.Process]:
         postmaster = psutil.Process(self.process_id)
         return [postmaster, *postmaster.children(recursive=True)]
+
+
+def _send_to_all(processes: list[psutil.Process], number: signal.Signals) -> None:
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):  # the process of a session that was just closed may end at any moment
+            process.send_signal(number)
 
 
 def url_of_schema(url: str, schema: str) -> str:

@@ -20,7 +20,7 @@ def of(url: str, statement: str) -> None:
         connection.execute(statement.encode())
 
 
-def suspend_log_writer(url: str) -> None:
+def suspend_log_writer(url: str) -> psutil.Process:
     """Suspend the process that writes a server's log in the background, so that a crash certainly loses something."""
     state = "SELECT pid, wait_event FROM pg_stat_activity WHERE backend_type = 'walwriter'"
     with psycopg.connect(url, autocommit=True) as server:
@@ -31,7 +31,7 @@ def suspend_log_writer(url: str) -> None:
                 while writer.status() != psutil.STATUS_STOPPED:
                     time.sleep(0.001)
                 if str(server.execute(state).fetchall()[0][1]).lower() == "walwritermain":  # it holds no lock
-                    return
+                    return writer
                 writer.resume()
             time.sleep(0.01)
 

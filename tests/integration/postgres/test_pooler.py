@@ -5,7 +5,6 @@ from contextlib import aclosing
 
 import anyio
 import anyio.to_thread
-import psutil
 import psycopg
 import pytest
 
@@ -174,10 +173,9 @@ async def test_a_crash_that_the_pooler_hides_is_noticed(monkeypatch: pytest.Monk
         async with aclosing(await PostgresStore.open(url, durable=False)) as store:
             async with aclosing(await PostgresStore.open(url)) as durable:
                 kept = await durable.append(append_of("a", timestamp=1)) + await durable.append(append_of("b"))
-            suspend_log_writer(server.url)
+            stopped = suspend_log_writer(server.url)
             for _ in range(2):
                 await store.append(append_of("a", timestamp=2))
-            [stopped] = [each for each in psutil.Process(server.process_id).children() if each.status() == "stopped"]
             stopped.kill()
             stopped.wait(PATIENCE_SECONDS)
             await anyio.to_thread.run_sync(block_until, lambda: has_recovered(pooled))

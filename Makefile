@@ -145,9 +145,8 @@ docs: $(VENV)/.has-docs  ## the documentation site, in site/; a warning fails th
 	$(BIN)/zensical build --strict --clean
 	$(BIN)/python -m tests.architecture.check_built_site
 
-check-all:  ## `check`, `platforms` and `docs`, one after the other: all install into $(VENV)
-	$(MAKE) check
-	$(MAKE) platforms
+check-all:  ## `check` and `platforms`, then `docs`, which installs another extra into $(VENV)
+	$(MAKE) check platforms
 	$(MAKE) docs
 
 bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against peers and physical limits, all in one run

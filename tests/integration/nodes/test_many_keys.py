@@ -39,13 +39,13 @@ def store_of(node: Node) -> ReplicaStore:
     return store
 
 
-async def write_keys(node: Node, count: int) -> int:
-    """Write a number of keys; return the highest number of bytes of operations that waited for a checkpoint."""
+async def write_keys(node: Node, numbers: range) -> int:
+    """Write numbered keys; return the highest number of bytes of operations that waited for a checkpoint."""
     most = 0
 
     async def write(first: int) -> None:
         nonlocal most
-        for number in range(first, count, TASKS):
+        for number in numbers[first::TASKS]:
             await node.replicator.update(f"key-{number:06}", ORSet, partial(ORSet.add, element=number))
             most = max(most, node.replicator._keys.behind.byte_count)
 
@@ -81,10 +81,12 @@ async def idle_bytes(*nodes: Node) -> int:
 async def test_a_hundred_thousand_keys(tmp_path: Path) -> None:
     async with MemoryNetwork() as network:
         async with node_on(network, tmp_path / "a.db", "a") as a:
-            assert await write_keys(a, KEYS) <= 2 * OPERATIONS_BEHIND_BYTES_MAX + SLACK_BYTES
+            assert await write_keys(a, range(KEYS // 3)) <= 2 * OPERATIONS_BEHIND_BYTES_MAX + SLACK_BYTES
+            first_third = store_of(a).log_tail.position
+            assert await write_keys(a, range(KEYS // 3, KEYS)) <= 2 * OPERATIONS_BEHIND_BYTES_MAX + SLACK_BYTES
             assert a.replicator.cached_keys == CACHED_KEYS_MAX
-            head = store_of(a).log_tail.position
-            assert store_of(a).checkpoint > head // 3, "the log is folded into states while it grows"
+            async with a.replicator._keys.saving:  # a running checkpoint raises the position only at its end
+                assert store_of(a).checkpoint > first_third, "the log is folded into states while it grows"
         async with node_on(network, tmp_path / "a.db", "a") as a:
             assert (await a.replicator.get("key-000000", ORSet)).value == {0}
             assert a.replicator._keys.behind.byte_count <= 2 * OPERATIONS_BEHIND_BYTES_MAX + SLACK_BYTES
@@ -97,7 +99,7 @@ async def test_a_hundred_thousand_keys(tmp_path: Path) -> None:
                 with_many = await idle_bytes(a, b)
     async with MemoryNetwork() as network:
         async with node_on(network, tmp_path / "c.db", "c") as c:
-            await write_keys(c, 10)
+            await write_keys(c, range(10))
         async with (
             node_on(network, tmp_path / "c.db", "c") as c,
             node_on(network, tmp_path / "d.db", "d", "c") as d,

@@ -77,6 +77,8 @@ async def sending(request: web.Request, handler: Handler) -> web.StreamResponse:
     except TimeoutError:
         if request.transport is not None:
             request.transport.abort()
+    except ConnectionError:
+        pass  # the client has left, and aiohttp has not cancelled this handler yet
     return response
 
 

@@ -22,6 +22,9 @@ class JsonProtocol(web.RequestHandler):
         message: str | None = None,
     ) -> web.StreamResponse:
         """Answer with one sentence, and close the connection."""
+        # aiohttp writes "100 Continue" before any middleware runs, so `sending` cannot notice that the client has left.
+        if isinstance(exc, ConnectionError) and (self.transport is None or self.transport.is_closing()):
+            raise exc  # aiohttp takes this for a disconnection, and logs no error
         super().handle_error(request, status, exc, message)  # logs the error, and raises if an answer has already begun
         lines = (message or "").strip().splitlines() if status < 500 else []
         if isinstance(exc, LineTooLong):  # aiohttp's message shows a Python bytearray

@@ -15,18 +15,21 @@ STEP_SECONDS = 0.1
 
 
 class Deployment:
-    """One run, which the seed and the shape decide."""
+    """One run, which the seed and the shape decide. With `has_absent`, a further member is off all the time."""
 
-    def __init__(self, seed: int, shape: str) -> None:
+    def __init__(self, seed: int, shape: str, *, has_absent: bool = False) -> None:
         self._random = random = Random(seed)
         self._old = [f"old-{number}" for number in range(random.choice([3, 3, 5]))]
-        self._new = [f"new-{number}" for number in range(random.choice([0, 2, 2, 3, 4]))]
-        self._leaving = self._old[random.randint(1, 3) :]
+        # An absent member makes each majority larger, so only more newcomers let two majorities miss each other.
+        self._new = [f"new-{number}" for number in range(random.choice([0, 2, 2, 3, 4]) + 4 * has_absent)]
+        self._leaving = self._old[random.randint(1 + has_absent, 3) :]  # those that stay are a majority
+        self._absent = ["off"] * has_absent
         self._edges = list(combinations(self._old + self._new, 2)) if shape == "mesh" else self._tree()
+        self._edges += [(self._old[0], name) for name in self._absent]
         self.simulation = Simulation(
             seed,
             self._edges,
-            title=f"Deployment({seed}, {shape!r})",
+            title=f"Deployment({seed}, {shape!r}, has_absent={has_absent})",
             settings=Settings(suspect_after_seconds=8, dead_after_seconds=20),  # the slow members stay alive
             faults=NetworkFaults(delay_seconds=(0.001, 0.01)),
             expected=len(self._old),
@@ -37,9 +40,12 @@ class Deployment:
 
     def run(self) -> None:
         simulation, random = self.simulation, self._random
-        for name in self._old:
+        for name in self._old + self._absent:
             simulation.join(name)
         simulation.run_for(10)
+        for name in self._absent:
+            simulation.crash(name)
+            simulation.run_for(random.uniform(5, 25))  # the others suspect it after 8 seconds
         self._slow_down_links()
         for replica in simulation.up:
             self._slow_down_disk(replica)
@@ -61,7 +67,7 @@ class Deployment:
 
     def _slow_down_links(self) -> None:
         """Put the replicas at two sites, with a narrow link between them."""
-        is_remote = {name: self._random.random() < 0.5 for name in self._old + self._new}
+        is_remote = {name: self._random.random() < 0.5 for name in self._old + self._new + self._absent}
         for one, other in self._edges:
             if is_remote[one] != is_remote[other]:
                 self.simulation.network.rates |= {(one, other): 4000, (other, one): 4000}

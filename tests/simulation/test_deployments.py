@@ -3,21 +3,31 @@
 import pytest
 
 from replication.core.effects import Agreed, Effects
+from replication.core.members.members import Members
 from replication.core.replica import ReplicaCore
 from replication.testing import NetworkFaults, Simulation, SimulationError
 from tests.helpers.scale import scaled
 from tests.simulation.deployments import SHAPES, Deployment
 
 
-def deploy(shape: str, seed_count: int) -> None:
+def deploy(shape: str, seed_count: int, **options) -> None:
     for seed in range(seed_count):
-        Deployment(seed, shape).run()
+        Deployment(seed, shape, **options).run()
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("shape", SHAPES)
-def test_no_read_is_stale_in_a_random_deployment(shape):
-    deploy(shape, scaled(200))
+@pytest.mark.parametrize("has_absent", [False, True])
+def test_no_read_is_stale_in_a_random_deployment(shape, has_absent):
+    deploy(shape, scaled(200), has_absent=has_absent)
+
+
+@pytest.mark.soak
+@pytest.mark.release_check
+def test_random_deployments_find_stale_reads_if_newcomers_suspect_every_member(monkeypatch):
+    monkeypatch.setattr(Members, "unheard", lambda members, _: list(members))
+    with pytest.raises(SimulationError, match="missed the writes"):
+        deploy("tree", 200, has_absent=True)
 
 
 @pytest.mark.soak

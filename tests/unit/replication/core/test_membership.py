@@ -46,7 +46,7 @@ def test_a_silent_member_is_suspect_then_dead_and_alive_again_when_it_is_heard()
 def test_reports_about_unknown_replicas_are_ignored():
     members = Members("anna", Settings())
     members.hear("ben", 1.0)
-    members.hear_of([Heard(1.0, b"\xff")], 2.0)
+    members.hear_of([Heard(1.0, b"\xff")], 2.0, ())
     members.believe(Claim(vector(anna=1), b"\xff"), 0)
     members.say(digest("ben").own, 1.0)
     assert ("ben" in members, members.judge(100.0), members.holders("anna~1", 1)) == (False, [], set())

@@ -19,14 +19,17 @@ at `highest_clock` or above.
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import Join, Stable
 from crdts.causality.version_vector import VersionVector
+from crdts.causality.wire import decode
 from crdts.counters.plain import GCounter, PNCounter
 from crdts.counters.totals import Totals
-from crdts.crdt import Crdt
+from crdts.crdt import Crdt, _state
+from crdts.crdt_type import crdt_type
 from crdts.errors import CrdtError
 from crdts.sequences.or_list import ORList
 from crdts.sequences.rga import _Sequence
@@ -77,13 +80,27 @@ def can_forget(value: Crdt) -> bool:
 
     A list or text keeps its writers, because the clocks of its elements count their operations.
     """
-    if isinstance(value, _Sequence | ORList):
+    if _is_sequence(type(value)):
         return False
     if not value._keeps_dots:
         return bool(_totals_of(value))
     empty = type(value)(value.replica_id)
     empty._root.absorb(value.version)
     return value == empty
+
+
+def keeps_writers(data: bytes) -> bool:
+    """Return whether the bytes of a cleared state already show that `can_forget` is false, without building the state.
+
+    That is so for a list or text, and for a map or document that keeps the places of one. In doubt, return False.
+    """
+    try:
+        form = decode(_state, data)
+        kind = crdt_type(form.type_name)
+    except CrdtError:  # building the state reports damage and unknown types
+        return False
+    # `can_forget` compares with an empty state. It first folds away what is stable, which bytes cannot show.
+    return _is_sequence(kind) or (kind._keeps_dots and not form.stable and bytes(form.state) != _empty_state(kind))
 
 
 def join(value: Crdt, other: Crdt) -> None:
@@ -159,6 +176,16 @@ def having_seen(value: Crdt, forgotten: Mapping[str, int], operations: Collectio
         named = [writer for writer in absent if any(writer.encode() in payload for payload in payloads)]
         _drop(value, [writer for writer in absent if writer not in named])
         _release(value, named)
+
+
+@lru_cache(maxsize=256)
+def _is_sequence(kind: type) -> bool:
+    return issubclass(kind, _Sequence | ORList)
+
+
+@lru_cache(maxsize=256)
+def _empty_state(kind: type[Crdt]) -> bytes:
+    return bytes(decode(_state, kind("empty").to_bytes()).state)
 
 
 def _totals_of(value: Any) -> tuple[Totals, ...]:

@@ -12,6 +12,7 @@ does not remove what the other replica adds meanwhile. `sync` returns when both 
 
 import argparse
 import sys
+from pathlib import Path
 
 import anyio
 
@@ -36,10 +37,17 @@ async def synchronize(replicator: Replicator, seconds: float) -> None:  # update
     await replicator.update("meetings", GCounter, GCounter.increment, replicas=2, timeout=seconds)
 
 
+def mark_file_of(path: str) -> Path:
+    """Return the file that lets the replica continue its log after a reboot. No backup may include its folder."""
+    cache = Path(path).parent / "cache"
+    cache.mkdir(parents=True, exist_ok=True)
+    return cache / f"{Path(path).name}.mark"
+
+
 async def main(arguments: argparse.Namespace) -> None:
     path = arguments.data or f"cart-{arguments.replica}.db"
-    network = {"listen": arguments.listen, "peers": arguments.peers}
-    async with Node.open(path, replica_id=arguments.replica, cluster="cart", **network) as node:
+    options = {"listen": arguments.listen, "peers": arguments.peers, "mark_file": mark_file_of(path)}
+    async with Node.open(path, replica_id=arguments.replica, cluster="cart", **options) as node:
         match arguments.command:
             case "add" | "remove":
                 await node.replicator.update("cart", ORMap, lambda cart: change(cart, arguments))

@@ -38,6 +38,8 @@ class Tablet:
 @asynccontextmanager
 async def opened(folder: Path, name: str, secret: str, *peers: str) -> AsyncIterator[Tablet]:
     (folder / name).mkdir(exist_ok=True)
-    node = Node.open(folder / name / "journal.db", cluster="acme", replica_id=name, secret=secret, peers=peers)
+    (folder / "cache").mkdir(exist_ok=True)  # for the mark file, which no backup may include
+    journal, mark = folder / name / "journal.db", folder / "cache" / f"{name}.mark"
+    node = Node.open(journal, cluster="acme", replica_id=name, secret=secret, peers=peers, mark_file=mark)
     async with node, Records.open(node, folder / name / "index.db") as records:
         yield Tablet(node, records, await inspections_in(records))

@@ -11,8 +11,10 @@ from replication.records import Records
 
 @asynccontextmanager
 async def opened_till(folder: Path, name: str, secret: str, hub: str) -> AsyncIterator[tuple[Node, Shop]]:
+    (folder / "cache").mkdir(exist_ok=True)  # for the mark file, which no backup may include
+    journal, mark = folder / f"{name}.db", folder / "cache" / f"{name}.mark"
     async with (
-        Node.open(folder / f"{name}.db", replica_id=name, cluster=SPACE, secret=secret, peers=[hub]) as node,
+        Node.open(journal, replica_id=name, cluster=SPACE, secret=secret, peers=[hub], mark_file=mark) as node,
         Records.open(node, folder / f"{name}.index") as records,
     ):
         yield node, await Shop.declare(records)

@@ -4,7 +4,6 @@ It only reads and writes the stream `calliope:keys`, so keys take every path tha
 """
 
 import logging
-from collections.abc import Callable, Sequence
 from random import uniform
 
 import anyio
@@ -14,7 +13,7 @@ from calliope.personal.forgetting import in_portions
 from calliope.shared_keys.events import NOWHERE, KeyEvent, KeysSent, KeysWanted, ReplicaRemoved, new_key
 from calliope.shared_keys.ledger import Receiver
 from calliope.shared_keys.shared_keys import SharedKeys
-from replication.core.replica import MemberReport, ReplicaCore
+from replication.core.replica import ReplicaCore
 
 logger = logging.getLogger("calliope.replication")
 
@@ -25,18 +24,16 @@ class KeyExchange:
     Args:
         shared: the shared keys of the node's journal.
         core: the protocol. The pauses follow its times.
-        members: returns the members of the cluster.
 
     Attributes:
         is_leaving: whether this replica is leaving. It then asks for no keys, and confirms none; see `handover.py`.
     """
 
-    def __init__(self, shared: SharedKeys, core: ReplicaCore, members: Callable[[], Sequence[MemberReport]]) -> None:
+    def __init__(self, shared: SharedKeys, core: ReplicaCore) -> None:
         self.is_leaving = False
         self._core = core
         self._shared = shared
         self._replica_id = core.replica_id
-        self._members = members
         self._settings = core.settings
         self._lock = anyio.Lock()
         self._has_reported = False
@@ -58,10 +55,14 @@ class KeyExchange:
         if any(ledger.keys[key_id].maker == own for receiver in others for key_id in self._owed_to(receiver)):
             return True
         # A member has no receiver if it has no key store, or has yet to carry out a notice. Nothing is owed to it.
-        removed = {member.replica_id for member in self._members() if member.state == "removed"}
+        removed = self._removed()
         holders = ledger.undone.keys() - ledger.removed - removed - {own, *self._core.inherited.former}
         only_here = ledger.keys.keys() - ledger.missing - ledger.given_to(holders)
         return not only_here <= self._shared.erasures.recorded
+
+    def _removed(self) -> set[str]:
+        """Return the replicas that were removed from the cluster, which may include this one."""
+        return self._core.fences.keys() | ({self._replica_id} if self._core.is_removed else set())
 
     async def run(self) -> None:
         """Run until cancelled. While the key store fails, the node still replicates events."""
@@ -83,7 +84,7 @@ class KeyExchange:
         async with self._lock:
             await self._shared.catch_up()
             through = self._shared.through
-            removed = {member.replica_id for member in self._members() if member.state == "removed"}
+            removed = self._removed()
             if self._replica_id in removed | self._shared.ledger.removed:
                 if self._replica_id not in removed and not self._has_reported:
                     self._has_reported = True

@@ -1,15 +1,16 @@
-"""Stories in which `size` replicas have come, written and left."""
+"""Stories in which `size` replicas have come, written and left, or `size` keys were deleted."""
 
 import asyncio
 from random import Random
 
 import msgspec
 
-from crdts import GCounter, LWWMap, Operation, PNCounter, VersionVector
+from crdts import GCounter, Json, LWWMap, Operation, ORMap, PNCounter, Text, VersionVector
+from replication import Settings
 from replication.keys.states.short_contexts import GrowingRows, shortened
 from replication.transports.memory import MemoryNetwork
-from tests.growth.bench import REPEATS
-from tests.growth.parts import LONG, counting
+from tests.growth.bench import REPEATS, quiet
+from tests.growth.parts import LONG, counting, fill, rested
 
 
 def former_logs(size):
@@ -63,3 +64,45 @@ async def former_writers(bench, size):
     shortened(rows, operation)
     with bench.counting("shorten a context"):
         shortened(rows, operation)
+
+
+async def absent_devices(bench, size):
+    """A server is connected with one of thirty devices. The others are off, and lack `size` ended logs."""
+    ended, network = VersionVector(dict.fromkeys(former_logs(size).values(), 9)), await bench.enter(MemoryNetwork())
+    absent = {f"device-{number}": "" for number in range(28)}
+    settings = Settings(gossip_interval_seconds=0.1, suspect_after_seconds=0.6, dead_after_seconds=0.8)
+    for name, peers in {"a": [], "b": ["a"]}.items():
+        async with bench.journal(name) as journal:
+            await journal.store.install_snapshot(ended)
+            await journal.store.remember("members", msgspec.msgpack.encode(absent))
+        node = await bench.enter(bench.node(name, network, peers, settings=settings))
+    await counting(node, replicas=2, timeout=LONG)(0)
+    await asyncio.sleep(1)
+    await bench.idle()
+    await bench.each("readiness", lambda _: node.why_not_ready())
+
+
+async def deleted_texts(bench, size):
+    """Deleted keys with a text or list stay for ever, and name the log that the next start continues."""
+    writes = [
+        (ORMap, lambda record: record.update("notes", Text, lambda notes: notes.insert(0, "Ring twice."))),
+        (Text, lambda notes: notes.insert(0, "Ring twice.")),
+        (Json, lambda document: document.set({"notes": "Ring twice."}, text=["notes"])),
+    ]
+
+    def opened():
+        return bench.enter(bench.node())
+
+    async def write_and_delete(number):
+        await node.replicator.update(f"jobs/{number}", *writes[number % len(writes)])
+        await node.replicator.delete(f"jobs/{number}")
+
+    async def searched(_node):
+        await asyncio.sleep(0.3)
+        await quiet()
+
+    node = await opened()
+    await fill(write_and_delete, size)
+    await rested(node)
+    await bench.restarted(opened, searched)
+    del bench.costs["stop"]

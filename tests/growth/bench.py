@@ -176,9 +176,9 @@ class Bench:
     def journal(self, name="journal"):
         return Journal.open(self._url_of(name))
 
-    def node(self, name="a", network=None, peers=()):
+    def node(self, name="a", network=None, peers=(), **options):
         links = {"transport": network.transport(name, address=name), "peers": peers} if network else {}
-        return Node.open(self._url_of(name), replica_id=name, **links)
+        return Node.open(self._url_of(name), replica_id=name, **links, **options)
 
     async def enter(self, manager):
         entered = await self._stack.enter_async_context(manager)

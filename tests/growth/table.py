@@ -93,4 +93,6 @@ ROWS = [
     Row("cluster/backlog", clusters.backlog, None, (300, 3_000)),
     Row("age/former members", age.former_members, (3, 900), (3, 10_000)),
     Row("age/former writers", age.former_writers, (3, 300), (3, 3_000)),
+    Row("age/absent devices", age.absent_devices, (3, 900), (3, 10_000)),
+    Row("age/deleted texts", age.deleted_texts, (3, 300), (3, 600), {"start": 4.0}),  # it reads the bytes of each
 ]

@@ -255,6 +255,12 @@ class HubCommands:
     async def revoke(self, name: str) -> None:
         await self._hub.registry.revoke(self._space, name)
 
+    async def lower_limits(self) -> None:
+        """Store and tell as little about the devices as in a huge space. Some releases have no such limits."""
+        for name, module in list(sys.modules.items()):
+            if name.startswith("replication.core."):
+                vars(module).update(dict.fromkeys(vars(module).keys() & {"NUMBERS_MAX", "CLAIMED_LOGS_MAX"}, 1))
+
     async def devices(self) -> dict[str, str]:
         return {device.name: device.state for device in await self._hub.registry.devices(self._space)}
 

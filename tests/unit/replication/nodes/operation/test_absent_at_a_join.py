@@ -20,13 +20,13 @@ async def with_a_laptop_that_is_off(cluster) -> None:
     await cluster.nodes["a"].replicator.update("session", ORSet, lambda value: value.add("old"), replicas="all")
     await cluster.stop("laptop")
     await cluster.nodes["a"].replicator.expire("session", 0.001)
-    time.sleep(0.002)  # keys expire by the wall clock, which is not virtual
+    time.sleep(0.002)  # noqa: ASYNC251 - keys expire by the wall clock, which is not virtual
     await anyio.sleep(60)
 
 
 async def ready(cluster, name, *peers):
     node = await cluster.start(name, *peers)
-    while await node.why_not_ready():
+    while await node.why_not_ready():  # noqa: ASYNC110 - no event announces readiness
         await anyio.sleep(0.05)
     return node
 

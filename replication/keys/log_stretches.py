@@ -24,13 +24,17 @@ STRETCHES = "log_stretches"
 SAVED_NUMBERS_MAX = 4_096
 """About how many entry numbers the fact contains. If there are more, it joins stretches."""
 
+SAVED_STRETCHES_MIN = 8
+"""Into about how many stretches the fact divides the log at least, however many logs there are. A single stretch would
+never be deleted: each start would join the newest operations to it, and those must stay."""
+
 
 class _Stretch(msgspec.Struct, array_like=True, gc=False):
     """Consecutive entries with operations.
 
     Attributes:
         through: the position of the log at which they end.
-        numbers: for each log, a number that none of them exceeds.
+        numbers: for each log, a number that none of them exceeds. It can lack what earlier stretches already cover.
         byte_count: the size of their bodies.
     """
 
@@ -71,7 +75,8 @@ class LogStretches:
         """Return the fact to store."""
         self._saved_bytes = self._added_bytes
         log_count = len({log_id for stretch in self._stretches for log_id in stretch.numbers})
-        bytes_max = max(STRETCH_BYTES, self._byte_count * log_count // SAVED_NUMBERS_MAX)
+        stretch_count = max(SAVED_STRETCHES_MIN, SAVED_NUMBERS_MAX // max(log_count, 1))
+        bytes_max = max(STRETCH_BYTES, self._byte_count // stretch_count)
         joined: list[_Stretch] = []
         for stretch in self._stretches:
             if joined and joined[-1].byte_count < bytes_max:
@@ -80,7 +85,7 @@ class LogStretches:
                 joined.append(_Stretch(stretch.through, numbers, last.byte_count + stretch.byte_count))
             else:
                 joined.append(stretch)
-        return msgspec.msgpack.encode(joined)
+        return msgspec.msgpack.encode(_without_repeated_numbers(joined))
 
     def recall(self, fact: bytes | None) -> None:
         """Add the stretches of earlier runs, from the fact that one of them has stored."""
@@ -134,3 +139,17 @@ class LogStretches:
         """Remove the stretches up to a position."""
         while self._stretches and self._stretches[0].through <= through:
             self._byte_count -= self._stretches.popleft().byte_count
+
+
+def _without_repeated_numbers(stretches: list[_Stretch]) -> list[_Stretch]:
+    """Leave out the numbers that an earlier stretch covers, because a stretch is deleted only after the earlier ones.
+
+    A start can add a stretch with all logs of the journal, and most of them have ended long ago.
+    """
+    covered: dict[str, int] = {}
+    shortened = []
+    for stretch in stretches:
+        new = {log_id: number for log_id, number in stretch.numbers.items() if number > covered.get(log_id, 0)}
+        covered.update(new)
+        shortened.append(_Stretch(stretch.through, new, stretch.byte_count))
+    return shortened

@@ -21,7 +21,7 @@ LAST = 999
 @pytest.fixture
 def manual(monkeypatch: pytest.MonkeyPatch) -> Any:
     """The manual's program that migrates plain streams, as a module."""
-    [program] = [each for each in programs_in("docs/replicas/replicated-events.md") if "def migrate" in each]
+    [program] = [each for each in programs_in("docs/replicas/migrating-streams.md") if "def migrate" in each]
     monkeypatch.setitem(sys.modules, "migration", module := ModuleType("migration"))
     exec(program.replace("asyncio.run(main())", ""), vars(module))
     return module

@@ -157,6 +157,26 @@ def test_a_worker_crashes_between_a_mail_and_its_offset():
     assert story.endswith("it returns False")
 
 
+@pytest.mark.parametrize("seed", [2, 3, 4, 5])
+def test_a_repeated_mail_is_found_among_actions_that_send_none(seed):
+    async def mail(record, _node):
+        mails.append(record.unique_id)
+
+    async def reset(_node):
+        mails.clear()
+
+    async def show(node):
+        await visits(node)
+
+    async def none_is_repeated(_node, _calls):
+        if len(mails) != len(set(mails)):
+            pytest.fail("a mail was sent twice")  # unlike `assert`, this spares the time for shortening the story
+
+    mails, actions = [], {sell: {}, count: {}, visits: {}, show: {}}
+    with pytest.raises(pytest.fail.Exception, match="a mail was sent twice"):
+        check_application(with_projection(mail), actions, none_is_repeated, prepare=reset, strict=True, seed=seed)
+
+
 @pytest.mark.parametrize("sales", [8, 200])
 def test_a_worker_with_a_slow_service_gets_time_to_finish(sales):
     async def mail(record, _node):

@@ -38,7 +38,10 @@ class Codecs:
 
     def plain(self, event_type: Any) -> EventCodec[Any]:
         """Return the codec for plain streams."""
-        codec = self._codecs.get(event_type)
+        try:
+            codec = self._codecs.get(event_type)
+        except TypeError:  # it has no hash, like the list [A, B]; `EventCodec` says what an event type is
+            codec = None
         if codec is None:
             codec = self._codecs[event_type] = EventCodec(event_type, self._names, self._keyring)
         return codec
@@ -46,7 +49,10 @@ class Codecs:
     def replicated(self, event_type: Any) -> EventCodec[Any]:
         """Return the codec for replicated streams."""
         key = ("replicated", event_type)
-        codec = self._codecs.get(key)
+        try:
+            codec = self._codecs.get(key)
+        except TypeError:  # as in `plain`
+            codec = None
         if codec is None:
             codec = self._codecs[key] = EventCodec(event_type, self._names, self._keyring, self.sharing)
         return codec

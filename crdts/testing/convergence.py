@@ -12,6 +12,7 @@ from crdts.errors import InsufficientRightsError
 from crdts.testing.cluster import Cluster
 from crdts.testing.examples import run_examples
 from crdts.testing.history import History
+from crdts.testing.interface import naming_what_lacks
 from crdts.testing.laws import check_laws, check_settled
 from crdts.testing.scripts.search import search
 from crdts.testing.scripts.second_process import is_second_process
@@ -79,6 +80,7 @@ def check_convergence(
     Args:
         crdt_type: the type; `crdt_type(replica_id)` makes an empty replica. It offers `apply`, `merge`, `copy`,
             `to_bytes`, `from_bytes`, `stabilize`, `version`, `value` and `==`, as the types of `crdts` do.
+            A class that derives from `Crdt` inherits all of these but `value`.
         commands: a strategy for one command, a pair of a method's name and its arguments such as `("add", ("milk",))`.
             If the possible commands depend on the value (such as positions in a list), pass a function from the replica
             to such a strategy. The method returns its operation, or None if there was nothing to do.
@@ -99,7 +101,8 @@ def check_convergence(
     """
     if is_second_process():  # it imports the module of the type, which may call this function
         return
-    search(Subject(crdt_type, commands, specification, replicas, refusals), max_examples, max_steps, seed)
+    with naming_what_lacks(crdt_type):
+        search(Subject(crdt_type, commands, specification, replicas, refusals), max_examples, max_steps, seed)
 
     def report(discrepancy: Discrepancy | None) -> None:
         if discrepancy is not None:

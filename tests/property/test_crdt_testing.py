@@ -367,3 +367,30 @@ def test_a_stabilisation_that_changes_the_value_is_reported():
 def test_a_specification_may_be_a_predicate_on_the_value():
     story = story_of(ORSet, specification=lambda h: lambda value: "y" not in value)
     assert story == ["a: add 'y'", "expect a.value as specified, not {'y'}"]
+
+
+class WithoutReplicaId:
+    value = 0
+
+
+class WithoutMethods(WithoutReplicaId):
+    def __init__(self, replica_id):
+        self.replica_id = replica_id
+
+
+class WithOnlyCopy(WithoutMethods):
+    def copy(self, replica_id):
+        return WithOnlyCopy(replica_id)
+
+
+@pytest.mark.parametrize(
+    ("plain", "error"), [(WithoutReplicaId, TypeError), (WithoutMethods, AttributeError), (WithOnlyCopy, Discrepancy)]
+)
+def test_the_error_for_a_plain_class_says_from_what_to_derive_it(plain, error):
+    with pytest.raises(error, match=r"lacks these methods of a CRDT: apply, merge, .*Derive it from crdts\.Crdt"):
+        check_convergence(plain, commands, seed=1)
+
+
+def test_the_error_for_an_object_asks_for_its_class():
+    with pytest.raises(TypeError, match="takes a class, such as GCounter, not <ORSet of a"):
+        check_convergence(ORSet("a"), commands, seed=1)

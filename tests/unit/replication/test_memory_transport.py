@@ -1,6 +1,9 @@
+from enum import StrEnum
+
 import anyio
 import pytest
 
+from replication import Node
 from replication.errors import ConnectionLostError, ListenError, PeerRefusedError
 from replication.transports.memory import QUEUE_MESSAGES_MAX, MemoryConnection, MemoryNetwork
 from replication.transports.protocol import Connection
@@ -143,3 +146,25 @@ async def test_closing_a_transport_ends_its_connections(network):
     await near.owner.aclose()
     with pytest.raises(ConnectionLostError, match="the peer closed"):
         await far.receive()
+
+
+@pytest.mark.parametrize("one_way", [False, True])
+async def test_a_node_in_place_of_an_address_is_refused(one_way: bool):
+    async with (
+        MemoryNetwork() as network,
+        Node.open("memory://", replica_id="ana", transport=network.transport("ana", address="a")) as ana,
+    ):
+        for ends in ((ana, "b"), ("b", ana)):
+            with pytest.raises(TypeError, match=r"cut takes two addresses, such as `node\.address`, not <"):
+                network.cut(*ends, one_way=one_way)
+
+        network.cut(ana.address, "b", one_way=one_way)
+        assert not network.lets_through("a", "b")
+
+
+async def test_a_link_can_be_cut_before_anything_listens_at_its_addresses():
+    site = StrEnum("Site", ["a", "b"])
+    async with MemoryNetwork() as network:
+        network.cut(site.a, site.b)
+        with pytest.raises(ConnectionLostError):
+            await two_ends(network)

@@ -6,7 +6,7 @@ from pathlib import Path
 import nbformat
 from nbclient import NotebookClient
 
-FOLDER = Path(__file__).parent  # the notebooks import `drawings` from here
+FOLDER = Path(__file__).parent  # the notebooks import `drawings` and `checks` from here
 
 for path in sys.argv[1:]:
     notebook = nbformat.read(path, as_version=4)

@@ -1,6 +1,6 @@
 """The checks of the exercises. Each prints "Right", or "Not yet" with what it has seen.
 
-Where it can, a check runs an experiment and compares the answer with its result, so this file has no solutions.
+Students: answer before you read on, because the texts in this file give some answers away.
 """
 
 import inspect

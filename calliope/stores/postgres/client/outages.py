@@ -13,7 +13,10 @@ _LOST = ("08", "57P")
 
 _READ_ONLY = "25006"
 
-_TOO_LONG = ("57014", "25P03", "25P04")
+_ENDED = ("25P03", "25P04")
+"""The server has ended the session, because a transaction was idle or open for too long."""
+
+_TOO_LONG = ("57014", *_ENDED)
 """A statement was cancelled, or a statement or a transaction exceeded its time limit."""
 
 _PASSING = (*_LOST, _READ_ONLY, *_TOO_LONG, "40", "530", "531", "532", "533", "55P03", "58030")
@@ -82,6 +85,16 @@ def is_read_only(error: BaseException) -> bool:
 def is_too_long(error: BaseException) -> bool:
     """Return whether the server ended work that took too long, so that less work at once may succeed."""
     return any(sqlstate_of(each) in _TOO_LONG for each in causes_of(error))
+
+
+def is_session_lost(error: BaseException) -> bool:
+    """Return whether a session has ended. A driver may not tell a time limit of the server from a lost connection."""
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(is_session_lost, error.exceptions))
+    return any(
+        sqlstate_of(each) in _ENDED or says_disconnected(each) or getattr(each, "connection_invalidated", False) is True
+        for each in causes_of(error)
+    )
 
 
 def _classes_of(error: BaseException) -> list[tuple[str, str]]:

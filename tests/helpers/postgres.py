@@ -2,7 +2,9 @@
 
 import os
 import secrets
+import shutil
 import signal
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -67,6 +69,18 @@ class OwnServer(PostgresServer):
         if as_standby:
             (self.folder / "standby.signal").touch()
         super().start()
+
+    def upgrade(self) -> None:
+        """Stop it, and start it again after `pg_upgrade` to the same version, which gives it another identifier."""
+        self._run("pg_ctl", "stop", "--wait")
+        old = self.folder.rename(self.folder.with_name("old"))
+        PostgresServer(self.folder)
+        options = ["-b", self._programs, "-d", old, "-D", self.folder, "-U", "postgres", "-kN", "-o", "-F", "-O", "-F"]
+        subprocess.run(
+            [self._programs / "pg_upgrade", *options], cwd=old, capture_output=True, check=True, **self._user
+        )
+        shutil.rmtree(old)
+        self.start()
 
     @contextmanager
     def hanging(self) -> Iterator[None]:

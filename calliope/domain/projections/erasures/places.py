@@ -6,6 +6,9 @@ A *place* is the text of a tuple:
     a server   its start or its client, dialect, server, database, schema
 
 The first two values can change while the view stays, as in a new container. A clone of a disk differs only in these.
+
+On PostgreSQL, the dialect is followed by the oid of the table of offsets, unless an earlier release wrote the place.
+`pg_upgrade` gives the server another identifier, but keeps that oid. A dump keeps neither.
 """
 
 import os
@@ -50,6 +53,19 @@ def has_file(place: str) -> bool | None:
 def is_on_this_host(place: str) -> bool:
     """Return whether a place is that of a file on a machine with this host name."""
     return len(lasting(place)) == 2 and literal_eval(place)[0] == platform.node()
+
+
+def is_on_server(place: str) -> bool:
+    """Return whether a place is that of a database on a server."""
+    return len(lasting(place)) == 3
+
+
+def upgraded_at(old: str, new: str) -> float | None:
+    """Return when the server of a place started, in Unix time, if `pg_upgrade` may have made it from an older place."""
+    if not (is_on_server(old) and is_on_server(new)):
+        return None
+    (_, table, _, *names), (started, new_table, _, *new_names) = literal_eval(old), literal_eval(new)
+    return float(started) if table.startswith("postgresql ") and (table, names) == (new_table, new_names) else None
 
 
 def shown(place: str) -> str:

@@ -316,13 +316,14 @@ async def view_reports(journal: Journal) -> list[WorkerReport | ViewReport]:
     return reports
 
 
-async def heartbeats(journal: Journal, *, tidy: bool = False) -> list[Heartbeat]:
-    """Return the heartbeats of the living workers. `tidy` deletes the others."""
+async def heartbeats(journal: Journal, *, tidy: bool = False, since: float = -math.inf) -> list[Heartbeat]:
+    """Return the heartbeats of the living workers that were renewed `since` a Unix time. `tidy` deletes dead ones."""
     living = []
     async for note_id in ids_with(journal.store, HEARTBEAT_PREFIX):
         saved = await journal.snapshots.load_snapshot(note_id, Heartbeat)
         if saved is not None and not has_expired(journal, saved.timestamp, saved.state.program, WORKER_LOST_SECONDS):
-            living.append(saved.state)
+            if saved.timestamp.timestamp() >= since:
+                living.append(saved.state)
         elif tidy:
             await journal.snapshots.delete_snapshots(note_id)
     return living

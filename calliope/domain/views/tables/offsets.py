@@ -48,7 +48,7 @@ _UPDATE = update(OFFSETS).where(OFFSETS.c.name == bindparam("projection"))
 _LOCKED_ENTRY = _ENTRY.with_for_update()
 
 _PLACE = text(
-    "SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_database(), nspname,"
+    "SELECT extract(epoch FROM pg_postmaster_start_time())::text, pg_class.oid, current_database(), nspname,"
     " has_function_privilege(to_regprocedure('pg_control_system()')::oid, 'EXECUTE')"
     " FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace"
     " WHERE pg_class.oid = concat_ws('.', quote_ident(:schema), 'calliope_projection')::regclass"
@@ -141,8 +141,9 @@ async def place_on_server(connection: AsyncConnection) -> str:
     dialect, url, schema = connection.dialect.name, connection.engine.url, translated(connection, None)
     if dialect != "postgresql":
         return ascii((platform.node(), dialect, f"{url.host}:{url.port}", url.database or "", schema or ""))
-    started, database, schema, may_ask = (await connection.execute(_PLACE, {"schema": schema})).one()
-    return ascii((started, dialect, await connection.scalar(_SERVER) if may_ask else "", database, schema))
+    started, table, database, schema, may_ask = (await connection.execute(_PLACE, {"schema": schema})).one()
+    server = await connection.scalar(_SERVER) if may_ask else ""
+    return ascii((started, f"{dialect} {table}", server, database, schema))
 
 
 async def has_place_on_server(connection: AsyncConnection, place: str) -> bool | None:

@@ -6,7 +6,8 @@ A second secret or token is in a file of its own, FILE.next, because one secret 
 import logging
 import signal
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from codecs import BOM_UTF8
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib import import_module
@@ -17,7 +18,13 @@ from typing import Any, NamedTuple, TypeVar
 import click
 
 from replication.commands.tls import TlsContexts, tls_contexts
-from replication.http_api.rights import LEVELS, Rights
+from replication.commands.token_files import (
+    Warn,
+    second_line,
+    tokens_with_rights,
+    warn_of_more_than_a_token,
+    without_byte_order_mark,
+)
 from replication.http_api.tokens import Access, Token, Tokens, check_token, checked_tokens
 from replication.node import Node
 
@@ -58,17 +65,19 @@ class CredentialFiles:
     authority: str | None
     rights: str | None = None
 
-    def read(self) -> Credentials:
-        """Read and check all files.
+    def read(self, warn: Warn = _log.warning) -> Credentials:
+        """Read and check all files. `warn` is told of probable mistakes in them.
 
         Raises:
             ValueError, OSError: a file is invalid or cannot be read.
         """
-        secrets, tokens = _with_next(self.secret), read_tokens(self.token, self.rights)
+        # A byte-order mark stays a part of a secret, or nodes of earlier releases with the same file would be refused.
+        secrets = tuple(_stripped(*each) for each in _with_next(self.secret).items())
+        tokens = read_tokens(self.token, self.rights, warn)
         files = self.certificate, self.key, self.authority
         # Read first: if a file changes in between, the next SIGHUP sees a difference.
         pem = tuple(Path(file).read_bytes() for file in files if file is not None and Path(file).is_file())
-        return Credentials(tuple(secrets.values()), tokens, tls_contexts(*files), pem)
+        return Credentials(secrets, tokens, tls_contexts(*files), pem)
 
     async def reload(self, node: Node, tokens: Tokens, used: Credentials) -> Credentials:
         """Let a node and its HTTP API use what the files contain now, or else log why not. Return what is in use."""
@@ -113,7 +122,13 @@ def access_options(command: Command) -> Command:
     return command
 
 
-def access_of(token_file: str | None, rights_file: str | None, origins: Iterable[str], function: str | None) -> Access:
+def access_of(
+    token_file: str | None,
+    rights_file: str | None,
+    origins: Iterable[str],
+    function: str | None,
+    warn: Warn = _log.warning,
+) -> Access:
     """Return the access that the options of a command describe.
 
     Raises:
@@ -122,8 +137,14 @@ def access_of(token_file: str | None, rights_file: str | None, origins: Iterable
     decide = None if function is None else function_named("--http-access", function)
     access = Access(origins=origins, decide=decide)
     if token_file is not None or rights_file is not None:  # a file without tokens admits no caller
-        access.replace(*read_tokens(token_file, rights_file))
+        access.replace(*read_tokens(token_file, rights_file, warn))
     return access
+
+
+def log_mistakes(mistakes: Iterable[str]) -> None:
+    """Log, once each, the warnings about files that were read before the log was set up."""
+    for mistake in dict.fromkeys(mistakes):
+        _log.warning("%s", mistake)
 
 
 def users_module(name: str) -> ModuleType:
@@ -149,57 +170,68 @@ def function_named(option: str, name: str) -> Any:
     return found
 
 
-def read_tokens(token_file: str | None, rights_file: str | None) -> tuple[bytes | Token, ...]:
-    """Return the tokens of --http-token-file and --http-rights-file.
+def read_tokens(
+    token_file: str | None, rights_file: str | None, warn: Warn = _log.warning
+) -> tuple[bytes | Token, ...]:
+    """Return the tokens of --http-token-file and --http-rights-file. `warn` is told of probable mistakes in them.
 
     Raises:
         ValueError, OSError: a file is invalid or cannot be read.
     """
-    with_all_rights = _with_next(token_file)
-    for file, token in with_all_rights.items():
+    tokens: list[bytes | Token] = []
+    for file, data in _with_next(token_file).items():
+        text = without_byte_order_mark(data)
+        tokens.append(token := _stripped(file, text))
         try:
             check_token(token)
         except ValueError as error:
             raise ValueError(f"{file}: {error}") from None
-    tokens = (*with_all_rights.values(), *(() if rights_file is None else _with_rights(rights_file)))
-    checked_tokens(tokens)
-    return tokens
+        warn_of_more_than_a_token(file, text, warn)
+        if data.startswith(BOM_UTF8):  # a client that reads the same file may send the mark too
+            tokens.append(data.strip())
+    if rights_file is not None:
+        tokens += tokens_with_rights(rights_file, without_byte_order_mark(Path(rights_file).read_bytes()), warn)
+    checked_tokens(tuple(tokens))
+    return tuple(tokens)
 
 
-def _with_rights(file: str) -> Iterator[Token]:
-    for number, line in enumerate(Path(file).read_bytes().splitlines(), 1):
-        words = line.strip().split(maxsplit=2)
-        if not words or words[0].startswith(b"#"):
-            continue
-        level = next((level for level in LEVELS if level.encode() == words[0]), None)
-        if level is None or len(words) < 2:  # the error does not quote the line, which may be a token
-            raise ValueError(f"{file}, line {number}: expected read, write or manage, a token, and perhaps a prefix")
-        try:
-            yield Token(words[1], Rights(level, b"".join(words[2:]).decode()))
-        except ValueError as error:
-            raise ValueError(f"{file}, line {number}: {error}") from None
+def token_to_send(file: str) -> str:
+    """Return the token in a client's file.
+
+    Raises:
+        ValueError: the file is empty, too large, not text, or has several lines.
+        OSError: the file cannot be read.
+    """
+    text = without_byte_order_mark(_read(file))
+    try:
+        token = _stripped(file, text).decode()
+    except UnicodeDecodeError:
+        raise ValueError(f"{file} is not text in UTF-8; it must contain a token") from None
+    if (number := second_line(text)) is not None:
+        raise ValueError(f"{file}, line {number}: a token file must have only one line")
+    return token
 
 
 def _with_next(file: str | None) -> dict[str, bytes]:
-    """Return the contents of a file, and of FILE.next if that exists."""
+    """Return the bytes of a file, and of FILE.next if that exists."""
     if file is None:
         return {}
-    found = {file: contents(file)}
+    found = {file: _read(file)}
     with suppress(FileNotFoundError):  # no replacement is under way
-        found[f"{file}.next"] = contents(f"{file}.next")
+        found[f"{file}.next"] = _read(f"{file}.next")
     return found
 
 
-def contents(file: str) -> bytes:
-    """Return the secret in a file, without the end of the line.
-
-    Raises:
-        ValueError: the file is empty, or too large for a secret.
-        OSError: the file cannot be read.
-    """
+def _read(file: str) -> bytes:
     with open(file, "rb") as opened:
-        secret = opened.read(SECRET_FILE_BYTES_MAX + 1).strip()
-    if not secret or len(secret) > SECRET_FILE_BYTES_MAX:
-        what = "is empty" if not secret else f"has more than {SECRET_FILE_BYTES_MAX} bytes"
-        raise ValueError(f"{file} {what}; it must contain a secret")
-    return secret
+        data = opened.read(SECRET_FILE_BYTES_MAX + 1)
+    if len(data.strip()) > SECRET_FILE_BYTES_MAX:
+        raise ValueError(f"{file} has more than {SECRET_FILE_BYTES_MAX} bytes; it must contain a secret")
+    return data
+
+
+def _stripped(file: str, data: bytes) -> bytes:
+    """Return a secret without the end of the line."""
+    if not data.strip():
+        raise ValueError(f"{file} is empty; it must contain a secret")
+    return data.strip()

@@ -19,7 +19,14 @@ from calliope.runtime.background_tasks import owned
 from calliope.shared_keys.stream import replica_id_of
 from calliope.stores.opening import is_on_server, path_of
 from calliope.stores.replica_store import ReplicaStore
-from replication.commands.credentials import RELOADING, CredentialFiles, Credentials, access_of, access_options
+from replication.commands.credentials import (
+    RELOADING,
+    CredentialFiles,
+    Credentials,
+    access_of,
+    access_options,
+    log_mistakes,
+)
 from replication.commands.journals import VARIABLE, archive_option, changes_option, check_is_no_file, checked_arguments
 from replication.commands.output import echo, log_to_terminal, note, progress
 from replication.commands.signals import received
@@ -182,12 +189,13 @@ def run_node(
         raise click.UsageError("--abandon-keys needs --leave-on-stop.")
     if offline and leave_on_stop:
         raise click.UsageError("--leave-on-stop needs a connection, so it cannot be used with --offline.")
+    mistakes: list[str] = []
     with checked_arguments():
         for address in filter(None, (http, listen, announce, proxy, *peers, *http_origins)):
             check_is_no_file(address)
         files = CredentialFiles(secret_file, http_token_file, tls_certificate, tls_key, tls_ca, http_rights_file)
-        credentials = files.read()
-        tokens = access_of(http_token_file, http_rights_file, http_origins, http_access)
+        credentials = files.read(mistakes.append)
+        tokens = access_of(http_token_file, http_rights_file, http_origins, http_access, mistakes.append)
         checked_place(http, tokens)
         kept = data if is_on_server(data) else path_of(data)
         node = Node.open(
@@ -212,6 +220,7 @@ def run_node(
             keep_files=keep_files,
         )
     log_to_terminal(log_level.upper())
+    log_mistakes(mistakes)
     progress.show("starting the node")
     reloading = partial(_reload_at_signals, files, credentials, node, tokens)
     served = serving(node, http, tokens, page=PageSettings(allow_changes))

@@ -11,7 +11,14 @@ import click
 
 from calliope.domain import Repository
 from calliope.journal import Journal
-from replication.commands.credentials import RELOADING, access_of, access_options, function_named, read_tokens
+from replication.commands.credentials import (
+    RELOADING,
+    access_of,
+    access_options,
+    function_named,
+    log_mistakes,
+    read_tokens,
+)
 from replication.commands.journals import (
     changes_option,
     check_is_no_file,
@@ -80,15 +87,17 @@ def serve_page(
 
     Programs can use the journal at the same time. A node serves the same page at /ui, so it needs no second command.
     """
+    mistakes: list[str] = []
     with checked_arguments():
         for address in (http, *http_origins):
             check_is_no_file(address)
-        access = access_of(http_token_file, http_rights_file, http_origins, http_access)
+        access = access_of(http_token_file, http_rights_file, http_origins, http_access, mistakes.append)
         checked_place(http, access)
         makers = [function_named("--aggregates", function) for function in functions]
     opened = existing(chosen(named, journal), read_only=not allow_changes)
     settings = PageSettings(allow_changes, outboxes=[(database, table) for database in outboxes for table in tables])
     log_to_terminal("WARNING")
+    log_mistakes(mistakes)
     try:
         received_signal = anyio.run(_run, opened, http, access, makers, settings, (http_token_file, http_rights_file))
     except ListenError as error:

@@ -10,7 +10,7 @@ from pkgutil import walk_packages
 import pytest
 
 import crdts
-from crdts import Crdt, ORMap
+from crdts import Crdt, Json, ORMap
 from crdts.crdt_type import _OWN_MODULES, _types
 from crdts.elements import results
 from crdts.testing.order import _orders_in
@@ -19,6 +19,7 @@ from replication.commands.repair.carrying import _CARRIERS
 from replication.commands.repair.retries import counts_twice
 from replication.http_api.keys.operations import METHODS, change_of, shown_name
 from replication.records.fields import _BY_ANNOTATION, _BY_TYPE, _ONLY_IN_KEYS
+from replication.records.form import _CHANGE, EMPTY
 from tests.architecture.imports import ROOT
 from tests.property.choices import Choices
 from tests.property.crdt_mutants import MUTANTS
@@ -121,6 +122,9 @@ def test_records_take_it_or_are_known_to_refuse_it(crdt_type):
     is_field = crdt_type in (*_BY_TYPE.values(), *_BY_ANNOTATION)
     answers = [is_field, crdt_type.type_name in _ONLY_IN_KEYS, crdt_type.__name__ in IN_NO_RECORD]
     assert sum(answers) == 1, "make it a field in replication/records/fields.py, or add it to IN_NO_RECORD here"
+    merges = is_field and crdt_type is not Json  # a document is stored as a map, by `records/documents.py`
+    assert (crdt_type in EMPTY) == merges, "a field's type belongs in EMPTY in replication/records/form.py"
+    assert (crdt_type in _CHANGE) == merges, "a field's type belongs in _CHANGE in replication/records/form.py"
 
 
 @every_type

@@ -14,10 +14,15 @@ PART ?=
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
-# A newer Python has other syntax for types, and runs the long tests faster. `make soak` uses one if micromamba can
-# install it. `make soak MICROMAMBA=` uses $(PYTHON) for everything.
+# A newer Python has other syntax for types, and runs the long tests faster. `make soak` uses the newest Python and
+# PostgreSQL of conda-forge if micromamba is installed. `make soak MICROMAMBA=` uses $(PYTHON) and the system's server.
 MICROMAMBA ?= $(shell command -v micromamba)
 NEWER := PYTHON=$(VENV)-python/bin/python VENV=$(VENV)-newer
+INSTALL_NEWEST = $(MICROMAMBA) create --quiet --yes --channel conda-forge
+# The tests use the first `initdb` on the PATH. For root they run it as "nobody", who may not reach this checkout.
+WITH_NEWEST_POSTGRES = folder=$$(mktemp -d) && trap 'rm -rf "$$folder"' EXIT && chmod 755 "$$folder" \
+	&& $(INSTALL_NEWEST) --prefix "$$folder/postgres" postgresql && export PATH="$$folder/postgres/bin:$$PATH" \
+	&& postgres --version
 
 LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
@@ -34,6 +39,9 @@ OLDER_TESTS := -o testpaths="tests/integration/outbox tests/integration/reaching
 	$(addprefix tests/integration/domain/test_view_,changes.py engines.py moments.py)" \
 	$(addprefix --ignore=tests/integration/,outbox/test_psycopg.py outbox/test_relays.py reaching/test_behind_a_pooler.py)
 
+POSTGRES_TESTS := -o testpaths="tests/contract/test_postgres_store.py \
+	$(addprefix tests/integration/,postgres reaching failover setbacks backups journals domain views outbox)"
+
 LOWEST_TESTS := -o testpaths="tests/unit tests/contract"
 
 RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS) $(if $(PART),--part=$(PART))
@@ -42,7 +50,7 @@ PYTEST = $(BIN)/python $(RUN_TESTS)
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo notebooks test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools lowest older desktop windows platforms bench lock clean
+.PHONY: demo notebooks test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools postgres lowest older desktop windows platforms bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/pyvenv.cfg:
@@ -76,8 +84,8 @@ DEMO_EXTRA = $(if $(findstring --store,$(ARGS)),unit-tests,cli)
 demo: $(VENV)/.has-$(DEMO_EXTRA) $(if $(findstring --input,$(ARGS)),$(VENV)/.has-logs)  ## disconnect, kill, heal and compare three replica processes; ARGS="--input FILE …"
 	$(BIN)/python -m examples.demo $(ARGS)
 
-notebooks: $(VENV)/.has-jupyter  ## open the notebooks in JupyterLab
-	$(BIN)/jupyter-lab notebooks $(ARGS)
+notebooks: $(VENV)/.has-jupyter  ## open the first lesson in JupyterLab
+	$(BIN)/jupyter-lab --ServerApp.root_dir=notebooks notebooks/three_replicas.ipynb $(ARGS)
 
 # Quick tests only compute, and each further worker would collect them all again.
 test: WORKERS = 2
@@ -100,13 +108,20 @@ soak:  ## the long tests, and the lowest versions
 
 soak-tools: $(VENV)-lowest/.ready $(if $(MICROMAMBA),newer-tools)  ## only install what `make soak` needs
 
+# Python is installed anew each time, so that it stays the newest. Another minor version does not find the old packages.
 newer-tools:
-	[ -d $(VENV)-python ] || $(MICROMAMBA) create --quiet --yes --prefix "$(CURDIR)/$(VENV)-python" --channel conda-forge python=3.14
+	rm -rf $(VENV)-python
+	$(INSTALL_NEWEST) --prefix "$(CURDIR)/$(VENV)-python" python
+	$(VENV)-python/bin/python --version
+	$(VENV)-newer/bin/python -c 'import pytest' 2>/dev/null || rm -rf $(VENV)-newer
 	$(MAKE) $(NEWER) $(VENV)-newer/.has-dev
 
-newer: newer-tools  ## the tests of newer syntax, and the long tests, on Python 3.14
+newer: newer-tools  ## the tests of newer syntax, of PostgreSQL, and the long ones, on the newest Python and PostgreSQL
 	$(MAKE) $(NEWER) test-all ARGS="tests/unit/personal tests/unit/calliope/nats/test_address.py"
-	$(MAKE) $(NEWER) long
+	$(WITH_NEWEST_POSTGRES) && { $(MAKE) $(NEWER) postgres VARIANTS=selected; status=$$?; $(MAKE) $(NEWER) long && exit $$status; }
+
+postgres: $(VENV)/.has-dev  ## the folders with most tests of PostgreSQL, without the long tests
+	$(PYTEST) --dist worksteal -m "not soak" $(POSTGRES_TESTS) $(ARGS)
 
 # glibc keeps freed memory instead of returning it, so that large buffers cause fewer page faults.
 long lowest: export MALLOC_MMAP_THRESHOLD_ = 33554432

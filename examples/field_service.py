@@ -59,7 +59,11 @@ class Tablet:
 
     def open(self, *peers: str, kind: type[Node] = Node) -> Node:
         journal = self.folder / f"{self.space}-{self.name}.db"
-        return kind.open(journal, replica_id=self.name, cluster=self.space, secret=self.secret, peers=peers)
+        mark = self.folder / "cache" / f"{self.space}-{self.name}.mark"  # no backup may include this file
+        mark.parent.mkdir(exist_ok=True)
+        return kind.open(
+            journal, replica_id=self.name, cluster=self.space, secret=self.secret, peers=peers, mark_file=mark
+        )
 
     async def report(self, site: str, minutes: int) -> None:
         """Note a visit, without a network."""

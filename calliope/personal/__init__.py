@@ -1,7 +1,7 @@
 """Personal data in events: encrypted with a key for each person, so that destroying the key erases them.
 
-`marks.py` is how classes mark their fields, `payloads.py` how marked values are stored, `keyring.py` what keeps keys
-at hand, and `key_store.py` what a key store must do.
+Start reading at `marks.py`, with which classes mark their fields. `payloads.py` says how marked values are stored,
+`keyring.py` keeps keys at hand, and `key_store.py` says what a key store must do.
 """
 
 import typing

@@ -1,4 +1,7 @@
-"""Stores keep the records of a journal. `protocol.py` says what a store must do, `opening.py` chooses one for a URL."""
+"""Stores keep the records of a journal. `protocol.py` says what a store must do, `opening.py` chooses one for a URL.
+
+Start reading at `protocol.py`, then `memory/store.py`, the store that needs no database.
+"""
 
 from crdts.support.on_demand import offer as _offer
 

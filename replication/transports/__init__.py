@@ -1,6 +1,6 @@
 """Connections between replicas: over WebSockets, in memory, or over a transport of your own.
 
-`protocol.py` says what every transport promises.
+Start reading at `protocol.py`, which says what every transport promises.
 """
 
 import typing

@@ -1,1 +1,4 @@
-"""Retention rules in the background (`retention.py`), and what finished work no longer needs (`finished.py`)."""
+"""Retention rules in the background (`retention.py`), and what finished work no longer needs (`finished.py`).
+
+Start reading at `retention.py`.
+"""

@@ -1,1 +1,4 @@
-"""Keeps the states of aggregates and processes apart from each other, and from their callers."""
+"""Keeps the states of aggregates and processes apart from each other, and from their callers.
+
+Start reading at `evolution.py`, which creates, evolves and copies the states.
+"""

@@ -1,4 +1,4 @@
 """The stages of a pipeline: `map`, `buffer`, `merge`, `group_by` and the others that `Source` and `Flow` offer.
 
-`stages.py` attaches a stage to its upstream; `origins.py` has the inlets without an upstream.
+Start reading at `stages.py`, which attaches a stage to its upstream. `origins.py` has the inlets without an upstream.
 """

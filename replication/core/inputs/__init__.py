@@ -1,4 +1,5 @@
 """What the core does with each kind of input.
 
-`reception.py` takes a peer's message, `outcomes.py` the result of a store call, `rounds.py` the passing of time.
+Start reading at `reception.py`, which takes a peer's message. `outcomes.py` takes the result of a store call, and
+`rounds.py` the passing of time.
 """

@@ -9,4 +9,6 @@
 
 A *keeper* wants every file that its records refer to: a hub, a node that listens, or one with `keep_files=True`.
 `replication/operation/files.py` has the calls of users.
+
+Start reading at `file.py`, then `exchange.py`.
 """

@@ -2,4 +2,6 @@
 
 `manifest`: the format     `saving`: hub ──► folder     `placing`: folder ──► hub     `rows`: their part in the registry
 `copies`: those that erasures do not reach     `erasures`, `departed`, `lost_keys`: what a restore must not lose
+
+Start reading at `manifest.py`, then `saving.py` and `placing.py`.
 """

@@ -1,1 +1,4 @@
-"""The tables of a view: `definitions.py` creates them, `offsets.py` and `claims.py` record who fills them."""
+"""The tables of a view: `definitions.py` creates them, `offsets.py` and `claims.py` record who fills them.
+
+Start reading at `definitions.py`.
+"""

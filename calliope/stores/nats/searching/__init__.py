@@ -1,1 +1,4 @@
-"""Searches across streams: `summaries.py` excludes blocks, `summariser.py` describes them, `backwards.py` reads."""
+"""Searches across streams: `summaries.py` excludes blocks, `summariser.py` describes them, `backwards.py` reads.
+
+Start reading at `summaries.py`.
+"""

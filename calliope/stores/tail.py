@@ -105,6 +105,7 @@ class Tail:
         self._byte_count += batch.byte_count
         former, self.position = self.position, batch.last_position
         self._forget_oldest()
+        # First the readers of all streams. If no other reader waits, the list of stream ids is never built.
         if self._wakeups:
             self._wake([None])
         if self._wakeups:
@@ -161,6 +162,7 @@ class Tail:
             await wakeup.event.wait()
         finally:
             wakeup.waiting -= 1
+            # `_wake` removes a wakeup, so by now a newer one of other readers may be stored under this id.
             if not wakeup.waiting and self._wakeups.get(stream_id) is wakeup:
                 del self._wakeups[stream_id]
 
@@ -194,7 +196,7 @@ class Tail:
     def _forget_oldest(self) -> None:
         while self._record_count > TAIL_RECORDS_MAX or self._byte_count > TAIL_BYTES_MAX:
             batch = self._batches.popleft()
-            self._start = max(self._start, batch.last_position)
+            self._start = max(self._start, batch.last_position)  # `withhold` may have set it higher
             self._record_count -= len(batch.records)
             self._byte_count -= batch.byte_count
             if batch.last_position <= self._indexed:

@@ -166,6 +166,7 @@ class Undelivered(Generic[T]):
         """Return the next elements; raise the error of an undecodable record after the elements before it."""
         if self._run is not None:
             elements = self._decoder.all_decoded(self._run)
+            # One bad record must not withhold those before it, so the page is then decoded record by record.
             if elements is None:
                 self._records = self._run.records
             else:
@@ -181,6 +182,7 @@ class Undelivered(Generic[T]):
 
     async def take_with_keys(self, limit: int, *, for_ever: bool) -> list[T]:
         """Like `take`, but wait for a key that another replica must send. Cancellation loses nothing."""
+        # Every await comes before a `take`, never after one that succeeded: a cancellation would lose its elements.
         if not self._elements:
             await self._decoder.prepare(self._run or RecordRun(self._records[:limit]))
         try:

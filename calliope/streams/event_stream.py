@@ -124,6 +124,8 @@ class EventStream(Generic[E]):
         event_id: str | UUID | None,
         unless: Condition | None,
     ) -> Awaitable[list[StoredRecord]]:
+        # Everything is checked and encoded before the store sees it. So an invalid event writes nothing, and cannot
+        # fail the commit that it would share with other callers.
         request = append_request(
             self.stream_id,
             "plain",

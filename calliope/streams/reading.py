@@ -54,6 +54,11 @@ async def check_not_replicated(store: EventStore, stream_id: str, page: Page) ->
 class Reading:
     """The position of a reader: in one stream by sequence number, or in a journal by position.
 
+    The cursor has two parts. `after` is the sequence number or position after which the store is read next.
+    `_last_position` is the journal position of the last record that was read. A reader of one stream needs both: if the
+    stream is deleted and its id is used again, sequence numbers start again at 1, but positions go on. `_last_position`
+    is 0, for "unknown", at the start, after a setback, and after skipping removed events.
+
     Args:
         store: the store to read.
         selection: the records to read; if it has a stream id, only those of that stream.
@@ -69,14 +74,16 @@ class Reading:
         self.selection = selection
         self.after = after
         self._last_position = 0  # of the record with the number `after`; 0: unknown
-        whole = selection.stream_id is None
-        self.place_of: Callable[[StoredRecord], int] = attrgetter("position" if whole else "sequence_number")
-        self._last_place: Callable[[Run], int] = attrgetter("last_position" if whole else "last_sequence_number")
+        is_journal = selection.stream_id is None
+        self.place_of: Callable[[StoredRecord], int] = attrgetter("position" if is_journal else "sequence_number")
+        self._last_place: Callable[[Run], int] = attrgetter("last_position" if is_journal else "last_sequence_number")
 
     async def next_page(self, limit: int, *, is_live: bool = False) -> Page:
         """Read the next page and move past it."""
         if self.selection.stream_id is not None:
             page = await self._page_of(self.selection.stream_id, limit)
+            # An empty page usually means that nothing is new. But the stream may have left the journal, a live reader
+            # may have begun at its end and know no position yet, or the id may belong to a replicated stream.
             if not page.run and self._closed_streams is not None:
                 await self._closed_streams.warn_if_closed(self.selection.stream_id, page.head)
             if is_live and self.after and not page.run and self._may_be_replicated():
@@ -85,7 +92,9 @@ class Reading:
                 await check_not_replicated(self.store, self.selection.stream_id, page)
         else:
             page = await self.store.read_all(self.selection, after=self.after, limit=limit)
+            # Move past the records that did not match too, so that the next page does not search them again.
             self.after = max(self.after, page.through)
+        # Before the filter below: the cursor must also pass the records that the filter drops.
         self._step_behind(page.run)
         if (self.selection.since, self.selection.before, self.selection.or_replicated) != (None, None, None):
             # Not every store heeds these conditions.
@@ -105,6 +114,7 @@ class Reading:
         """Look up where a reader begins. By its number alone, it would skip events of a new stream with this id."""
         with suppress(EventsRemovedError, CorruptRecordError):
             last = (await self.store.read_stream(stream_id, after=self.after - 1, limit=1, kind="plain")).run
+            # A record beyond the empty page was written after it, so it is not the one that the reader has seen.
             if last and last.last_position <= empty.through:
                 self._last_position = last.last_position
 
@@ -117,6 +127,8 @@ class Reading:
             return
         stream = await self.store.stream(stream_id, kind=kind)  # read first: it must not count events the page lacks
         last, through = 0 if stream is None else stream.sequence_number, position
+        # The cursor counts sequence numbers, but the loss is given as a position. So find the stream's first record
+        # after that position, and continue before it. Without such a record, continue at the stream's end.
         while True:
             page = await self.store.read_all(self.selection, after=through, limit=1)
             if page.run or page.complete:
@@ -126,16 +138,18 @@ class Reading:
 
     async def next_live_page(self, limit: int) -> Page:
         """Like `next_page`, but start again if the stream was deleted and its id was used for a new one."""
-        before = self.after, self._last_position
+        # `_was_replaced` must judge the cursor from before the page. So the cursor is set back, and moves only after
+        # the answer.
+        before_page = self.after, self._last_position
         page = await self.next_page(limit, is_live=True)
-        behind = self.after, self._last_position
-        self.after, self._last_position = before  # so that an error below skips nothing
+        after_page = self.after, self._last_position
+        self.after, self._last_position = before_page  # so that an error below skips nothing
         if await self._was_replaced():  # asked after the page was read, so a deletion in between is noticed too
             if self._closed_streams is not None:
                 await self._closed_streams.warn_if_closed(self.selection.stream_id or "", page.head, is_replaced=True)
             self.after = self._last_position = 0
             return await self.next_page(limit)
-        self.after, self._last_position = behind
+        self.after, self._last_position = after_page
         return page
 
     async def _was_replaced(self) -> bool:
@@ -145,6 +159,7 @@ class Reading:
             return False
         removed = 0
         with suppress(CorruptRecordError):
+            # Find the oldest record that is left. Only in a new stream can it come after `_last_position`.
             while removed < self.after:
                 try:
                     first = await self.store.read_stream(stream_id, after=removed, limit=1, kind="plain")
@@ -160,6 +175,7 @@ class Reading:
         return False
 
     def _may_be_replicated(self) -> bool:
+        """Return whether a reader of a plain stream knows of no record that proves the stream's kind."""
         return self.selection.kind == "plain" and self.selection.stream_id is not None and not self._last_position
 
     def must_check_kind(self, position: int) -> bool:
@@ -253,9 +269,10 @@ class StoredInlet(Generic[T]):
         if self._until is not None:
             limit = min(limit, self._until - self._reading.after)
         page = await self._reading.next_page(limit)
-        if self._head is None:
+        if self._head is None:  # the first page fixes the end, so that a query ends although writers go on
             self._head = page.head
         self._undelivered.put(self._up_to_end(page.run, self._head))
+        # A short or empty page does not mean the end; only `through` says how far the store has searched.
         self._finished = page.through >= self._head or (self._until is not None and self._reading.after >= self._until)
 
     def _up_to_end(self, run: Run, head: int) -> Run:
@@ -277,8 +294,8 @@ class LiveInlet(Generic[T]):
     def __init__(self, reading: Reading, decoder: RecordDecoder[T]) -> None:
         self._reading = reading
         self._undelivered = Undelivered(decoder)
-        self._through = -1
-        self._setbacks = len(reading.store.tail.setbacks)
+        self._through = -1  # the journal is read through this position; no tail covers -1, so the store is read first
+        self._setbacks = len(reading.store.tail.setbacks)  # how many of them the cursor has allowed for
 
     async def pull(self, limit: int, /) -> list[T]:
         """Return the next elements, and wait if there are none yet; see `Inlet.pull`."""
@@ -292,10 +309,14 @@ class LiveInlet(Generic[T]):
 
     async def _read(self, limit: int) -> Run:
         tail = self._reading.store.tail
+        # 1. After a setback (data loss on failover), new records reuse the lost positions. The cursor goes back, or it
+        #    would skip them. This is a loop because another setback can come during `go_back`.
         while self._setbacks < len(tail.setbacks):
             setbacks = len(tail.setbacks)
             await self._reading.go_back(min(tail.setbacks[self._setbacks :]))
             self._setbacks, self._through = setbacks, -1
+        # 2. Catch up from the store while the tail does not reach back far enough. Only this path checks the stream's
+        #    kind, so it is also taken when a replicated stream appears under the awaited id.
         if not tail.covers(self._through) or self._reading.must_check_kind(self._through):
             after = self._reading.after
             page = await self._reading.next_live_page(min(max(limit, PAGE_RECORDS_MIN), PAGE_RECORDS_MAX))
@@ -304,6 +325,8 @@ class LiveInlet(Generic[T]):
                 return RecordRun()
             self._through = page.through
             return page.run
+        # 3. Take the rest from the tail, or wait. Nothing is awaited between reading the tail and beginning the wait,
+        #    so no commit can pass unnoticed.
         run = RecordRun() if self._through == tail.position else self._reading.next_from_tail(self._through)
         self._through = tail.position
         return run or await self._wait()
@@ -311,6 +334,8 @@ class LiveInlet(Generic[T]):
     async def _wait(self) -> Run:
         """Wait for a commit that may concern this reader. Return its records, or none if they must still be read."""
         tail, selection = self._reading.store.tail, self._reading.selection
+        # The tail wakes readers by stream id. A reader that selects by tag, type or prefix would be woken by every
+        # commit, so it has a wait of its own, which also brings its records.
         if selection.stream_id is not None or not (selection.tags or selection.types or selection.prefix):
             await tail.wait(selection.stream_id)
             return RecordRun()

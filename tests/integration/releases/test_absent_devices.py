@@ -46,6 +46,7 @@ def test_a_hub_with_too_many_devices_and_logs_forgets_a_deleted_key_after_its_up
 
     hub = site.hub().start(old)
     hub.do("add_space")
+    ledger.write(hub)
     devices = {site.device(name, hub): release for name, release in {"till": old, "van": new, "spare": new}.items()}
     for device, release in devices.items():
         shift(device, release, old)

@@ -16,6 +16,9 @@ Warn = Callable[[str], object]
 """Takes a warning. No warning quotes a line, which may be a token."""
 
 _HAS_COMMENT = re.compile(rb"(^|\s)#").search
+_IS_COMMENT = re.compile(rb"#+\s").match
+"""A generated token can begin with #, but has no space after it."""
+
 _IS_CHANNEL = re.compile(rb"#\S+[/:._-]").fullmatch
 """A prefix such as `#general/`: one word that ends with a separator."""
 
@@ -43,7 +46,9 @@ def warn_of_more_than_a_token(file: str, text: bytes, warn: Warn) -> None:
         )
         return
     for number, line in enumerate(text.splitlines(), 1):
-        if _HAS_COMMENT(line.strip(), 1):
+        if _IS_COMMENT(line.strip()):
+            warn(f"{file}, line {number}: a token file has no comments, so this line is a token that grants all rights")
+        elif _HAS_COMMENT(line.strip(), 1):
             warn(f"{file}, line {number}: a token file has no comments, so the text from # on is a part of the token")
 
 

@@ -78,6 +78,13 @@ def test_more_than_a_token_is_reported_and_admits_no_further_client(typed, text,
     assert "0123456789" not in caplog.text
 
 
+@pytest.mark.parametrize(("text", "warns"), [(f"# {TOKEN}", True), (f"#{TOKEN}", False)])
+def test_a_token_that_is_commented_out_is_reported(typed, text, warns, caplog):
+    assert read_tokens(typed("token", text), None) == (text.encode(),)
+    assert ["line 1: a token file has no comments" in each for each in caplog.messages] == [True] * warns
+    assert TOKEN not in caplog.text
+
+
 def test_a_client_refuses_a_second_line_without_quoting_it(typed):
     with pytest.raises(ValueError, match=r"token, line 2: a token file must have only one line$"):
         token_to_send(typed("token", f"{TOKEN}\n{OTHER}"))

@@ -85,7 +85,7 @@ demo: $(VENV)/.has-$(DEMO_EXTRA) $(if $(findstring --input,$(ARGS)),$(VENV)/.has
 	$(BIN)/python -m examples.demo $(ARGS)
 
 notebooks: $(VENV)/.has-jupyter  ## open the first lesson in JupyterLab
-	$(BIN)/jupyter-lab --ServerApp.root_dir=notebooks notebooks/three_replicas.ipynb $(ARGS)
+	$(BIN)/jupyter-lab --ServerApp.root_dir=notebooks --LabApp.default_url=/lab/tree/three_replicas.ipynb $(ARGS)
 
 # Quick tests only compute, and each further worker would collect them all again.
 test: WORKERS = 2

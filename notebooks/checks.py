@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from calliope import ConcurrentVersions, Journal
 from calliope.domain import InMemory, Projection, Rejection
 from crdts import CausalOrder, Crdt, ORSet, RWSet
-from crdts.testing import Discrepancy, check_convergence
+from crdts.testing import Discrepancy, History, check_convergence
 from replication import Node, QuorumTimeoutError
 from replication.transports.memory import MemoryNetwork
 
@@ -167,7 +167,22 @@ def specification(register_type: type[Any], high_score: Callable[..., int]) -> N
     with verdict("Your register passes, and one that agrees on a wrong score fails."):
         expect_answers(high_score=high_score)
         expect(register_type is not None and _story(register_type) is None, "solve exercise 1 first.")
-        story = _story(register_type, high_score)
+        mistakes: list[str] = []
+
+        def watched(history: History) -> int:
+            """Note what the story would otherwise blame on the register."""
+            scores = [call.args[0] for call in history.of("write")]
+            try:
+                score = high_score(history)
+            except Exception as error:
+                mistakes.append(f"for the scores {scores}, your specification raises {error!r}.")
+                raise
+            if not scores and score != 0 and not callable(score):
+                mistakes.append(f"your specification gives {score!r} without any call, but a new replica shows 0.")
+            return score
+
+        story = _story(register_type, watched)
+        expect(not mistakes, "".join(mistakes[:1]))
         expect(story is None, f"your specification and your register differ in this story:\n{story}")
 
         class Forgetful(register_type):
@@ -189,7 +204,13 @@ def _story(register_type: type[Any], high_score: Callable[..., int] | None = Non
 
 
 def transfer_limit(
-    decide: Callable[..., Any], first_decide: Callable[..., Any], account: type, send_money: type, receive: type
+    decide: Callable[..., Any],
+    first_decide: Callable[..., Any],
+    account: type,
+    send_money: type,
+    receive: type,
+    open_account: type,
+    take_back: type,
 ) -> None:
     rich = account(is_open=True, balance=Decimal("1000.00"))  # so that only the new rule can reject 250.00
 
@@ -198,6 +219,8 @@ def transfer_limit(
             return function(command, rich)
         except Rejection:
             return "a rejection"
+        except AttributeError as error:  # not every command has an amount
+            return repr(error)
 
     with verdict("Only `decide` changes. `evolve` must still accept the larger transfers that are already stored."):
         expect_answers(decide_with_limit=decide)
@@ -209,6 +232,8 @@ def transfer_limit(
             send_money("car", "ada", "grace", Decimal("0.99")),
             send_money("car", "ada", "ada", Decimal("5.00")),
             receive("car", "grace", Decimal("250.00")),  # money that was under way before the rule must still arrive
+            take_back("car", Decimal("250.00"), Decimal("0.25")),  # or return
+            open_account(Decimal("250.00")),
         ):
             found, expected = outcome(decide, command), outcome(first_decide, command)
             expect(found == expected, f"{command} must give {expected} as before, but gives {found}.")

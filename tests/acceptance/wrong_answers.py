@@ -61,7 +61,8 @@ MISTAKES: dict[str, list[list[Mistake]]] = {  # for each lesson, one list for ea
         ],
         [
             Mistake("max((", "min((", "differ in this story"),
-            Mistake(", default=0", "", "differ in this story"),
+            Mistake(", default=0", "", "for the scores [], your specification raises ValueError"),
+            Mistake("default=0", "default=None", "gives None without any call"),
             Mistake("return max(", "return lambda value: True or max(", "always shows 0"),
         ],
     ],
@@ -70,6 +71,8 @@ MISTAKES: dict[str, list[list[Mistake]]] = {  # for each lesson, one list for ea
             Mistake("command.amount > LIMIT", "False", "sending 250.00 of 1000.00 must raise"),
             Mistake("> LIMIT", ">= LIMIT", "Decimal('200.00')) must give Sent"),
             Mistake("isinstance(command, SendMoney)", 'hasattr(command, "amount")', "must give Received"),
+            Mistake("command, SendMoney)", "command, SendMoney | TakeBack)", "must give Returned"),
+            Mistake("isinstance(command, SendMoney)", "not isinstance(command, Receive | TakeBack)", "AttributeError"),
             Mistake("return decide(", "decide(", "but gives None"),
         ],
         [

@@ -7,6 +7,7 @@
     calliope.NAME.n.s.<snapshot id>.<number>.m                    one snapshot
     calliope.NAME.n.s.<snapshot id>.<number>.c.<save>.<part>      a part of a large snapshot
     calliope.NAME.n.v.<stream id>                                 the versions of a replicated stream's writers
+    calliope.NAME.n.v.<stream id>.++.<digest>                     one of them, if they do not fit into one message
     calliope.NAME.n.e.<digest>                                    where the replicated event with an id is
     calliope.NAME.n.k.<CRDT key>                                  the state of a CRDT key
     calliope.NAME.n.p.<digest>.<commit>.<part>                    a part of a large state
@@ -177,6 +178,10 @@ class NatsSubjects:
         """Return the subject of the note on an event id."""
         named = f"{stream_id}\0{event_id}"
         return f"{self._notes}{'i' if kind == 'plain' else 'e'}.{_digest(named)}"
+
+    def of_writer(self, stream_id: str, writer: str) -> str:
+        """Return the subject of the note on one writer of a replicated stream."""
+        return f"{self.versions.of(stream_id)}{REPLICATED}.{_digest(writer)}"
 
     def of_removed(self, level: int, number: int) -> str:
         """Return the subject of a note on removed messages."""

@@ -23,6 +23,9 @@ FORMAT_WITH_REMOVALS = 3
 FORMAT_OF_NODE = 4
 """Set by the first start of a node. Earlier releases would extend its log without its mark, and cannot read it."""
 
+FORMAT_WITH_BASES = 5
+"""Set by the first long version; see `bases.py`. Earlier releases cannot read its row."""
+
 _TABLES = """
 CREATE TABLE IF NOT EXISTS event_summary (last bigint PRIMARY KEY, summary bytea NOT NULL);
 CREATE TABLE removed_range (first bigint NOT NULL UNIQUE, last bigint PRIMARY KEY);

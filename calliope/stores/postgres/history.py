@@ -42,7 +42,8 @@ _ROW_AT = (
     " ORDER BY position LIMIT 1"
 )
 _REPLICATED_AT = (  # see `decode_attributes`
-    "SELECT 1 FROM event WHERE position = %(position)s AND substr(attributes, 1, 1) = decode('95', 'hex')"
+    "SELECT 1 FROM event WHERE position = %(position)s AND substr(attributes, 1, 1)"
+    " IN (decode('95', 'hex'), decode('97', 'hex'))"
 )
 
 

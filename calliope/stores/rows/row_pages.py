@@ -8,8 +8,16 @@ starts with the damage and raises.
 from collections.abc import Callable
 
 from calliope.errors import CorruptRecordError
-from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.rows.event_rows import LAST_NUMBER, Row, RowReader, RowRun, follow_one_another, number_before
+from calliope.stores.record import SHORT_ATTRIBUTES, Selection, StoredRecord
+from calliope.stores.rows.event_rows import (
+    ATTRIBUTES,
+    LAST_NUMBER,
+    Row,
+    RowReader,
+    RowRun,
+    follow_one_another,
+    number_before,
+)
 from calliope.stores.run import RecordRun, Run
 
 PAGE_PAYLOAD_BYTES_MAX = 4 * 1024 * 1024
@@ -95,6 +103,26 @@ def rows_before_damage(rows: list[Row], reader: RowReader, after: int) -> list[R
             raise
         number = row[LAST_NUMBER]
     return rows
+
+
+def has_differences(rows: list[Row]) -> bool:
+    """Return whether any of these rows stores its version as a difference."""
+    return any(row[ATTRIBUTES][:1] == SHORT_ATTRIBUTES for row in rows)
+
+
+def decoded_run(rows: list[Row], reader: RowReader, limit: int) -> Run:
+    """Return at most `limit` records of a replicated stream, before the first one whose base is damaged.
+
+    `run_of_page` would decode them later, when the connection that reads their bases is no longer at hand.
+    """
+    records: list[StoredRecord] = []
+    try:
+        for row in rows[:limit]:  # each replicated event has a row of its own
+            records += reader.records_of_checked(row)
+    except CorruptRecordError:
+        if not records:
+            raise
+    return RecordRun(records)
 
 
 def run_of_page(rows: list[Row], reader: RowReader, after: int, limit: int) -> Run:

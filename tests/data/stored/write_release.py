@@ -32,6 +32,7 @@ WRITERS = {
     "write_files": ["files-1.tar.gz"],
     "write_hub_backup": ["hub-backup-1.tar.gz"],
     "write_json_documents": ["json-documents-1.json"],
+    "write_long_versions": ["long-versions-5.tar.gz"],
     "write_outbox outbox-1.sql": ["outbox-1.sql"],
     "write_personal tests/data/stored/personal-2.tar.gz": ["personal-2.tar.gz"],
     "write_records": ["records-1.tar.gz"],

@@ -14,6 +14,7 @@ import shutil
 import sys
 from itertools import count
 from pathlib import Path
+from types import ModuleType
 
 from calliope import Journal
 from calliope.stores.sqlite import connection as sqlite_connection
@@ -26,15 +27,17 @@ from tests.integration.crashes.faulty_file_layer import (
     kill,
     tear_and_kill,
 )
-from tests.integration.journals.journal_workload import Acknowledgement, check, persist, work
+from tests.integration.journals import journal_workload, long_versions_workload
+from tests.integration.journals.journal_workload import Acknowledgement, work
 
 CALLERS = 5
 
 
-def main(folder: Path, requests: int, step: int, *, tear: bool) -> int:
+def main(folder: Path, requests: int, step: int, workload: ModuleType, *, tear: bool) -> int:
     """Kill at every `step`-th call until a run survives; return the number of runs that broke a promise.
 
     With `tear`, only writes of several sectors count. At all other calls, the sweep without `tear` does the same.
+    The workload has the functions `persist` and `check`.
     """
     sqlite_connection.CHECKPOINT_PAGES = 30
     gc.freeze()  # otherwise a collection in a child would write to all pages, and the system would copy them
@@ -44,14 +47,15 @@ def main(folder: Path, requests: int, step: int, *, tear: bool) -> int:
         run.mkdir()
         child = os.fork()
         if child == 0:
-            _run_and_die(run, requests, Fault(at, tear_and_kill, concerns=can_tear) if tear else Fault(at, kill))
+            fault = Fault(at, tear_and_kill, concerns=can_tear) if tear else Fault(at, kill)
+            _run_and_die(run, requests, workload, fault)
         status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         done = _acknowledgements(run)
         acknowledged += len(done)
         try:
             if status not in (0, KILLED_STATUS):
                 raise AssertionError(f"the run ended with status {status}")
-            asyncio.run(_checked(run / "journal.db", done))
+            asyncio.run(_checked(run / "journal.db", workload, done))
         except Exception as error:
             broken += 1
             print(f"killed at call {at}: {type(error).__name__}: {error}")
@@ -62,23 +66,23 @@ def main(folder: Path, requests: int, step: int, *, tear: bool) -> int:
     raise AssertionError
 
 
-def _run_and_die(run: Path, requests: int, fault: Fault) -> None:
+def _run_and_die(run: Path, requests: int, workload: ModuleType, fault: Fault) -> None:
     try:
-        asyncio.run(_persist(run, requests, FaultyFileLayer(fault)))
+        asyncio.run(_persist(run, requests, workload, FaultyFileLayer(fault)))
     except BaseException as error:
         print(f"{type(error).__name__}: {error}", file=sys.stderr, flush=True)
         os._exit(1)
     os._exit(0)
 
 
-async def _persist(run: Path, requests: int, layer: FaultyFileLayer) -> None:
+async def _persist(run: Path, requests: int, workload: ModuleType, layer: FaultyFileLayer) -> None:
     acknowledgements = os.open(run / "acknowledged", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 
     def acknowledge(done: Acknowledgement) -> None:
         os.write(acknowledgements, (" ".join(map(str, done)) + "\n").encode())
 
     async with layer.journal(run / "journal.db") as journal:
-        await work(journal, 0, CALLERS, range(requests), acknowledge, persist)
+        await work(journal, 0, CALLERS, range(requests), acknowledge, workload.persist)
 
 
 def _acknowledgements(run: Path) -> list[Acknowledgement]:
@@ -87,15 +91,15 @@ def _acknowledgements(run: Path) -> list[Acknowledgement]:
     return [Acknowledgement(*map(int, line.split())) for line in lines]
 
 
-async def _checked(path: Path, done: list[Acknowledgement]) -> None:
+async def _checked(path: Path, workload: ModuleType, done: list[Acknowledgement]) -> None:
     """Check the journal, write to it, and check it again."""
     async with Journal.open(path) as journal:
-        await check(journal, done)
+        await workload.check(journal, done)
     assert verify_journal(path).damages == []
     async with Journal.open(path) as journal:
-        done.append(await persist(journal, 1, 0, 1))
+        done.append(await workload.persist(journal, 1, 0, 1))
     async with Journal.open(path) as journal:
-        await check(journal, done)
+        await workload.check(journal, done)
 
 
 if __name__ == "__main__":
@@ -104,5 +108,7 @@ if __name__ == "__main__":
     parser.add_argument("--requests", type=int, default=10)
     parser.add_argument("--step", type=int, default=1)
     parser.add_argument("--tear", action="store_true")
+    parser.add_argument("--long-versions", action="store_true")
     arguments = parser.parse_args()
-    sys.exit(min(main(arguments.folder, arguments.requests, arguments.step, tear=arguments.tear), 100))
+    chosen = long_versions_workload if arguments.long_versions else journal_workload
+    sys.exit(min(main(arguments.folder, arguments.requests, arguments.step, chosen, tear=arguments.tear), 100))

@@ -11,7 +11,11 @@ import pytest
 from calliope import Journal
 from calliope.errors import CorruptJournalError, JournalFormatError
 from calliope.streams.snapshots import UnreadableSnapshotWarning
+from calliope.testing.log_entries import whole_log
+from calliope.verification import verify_journal
 from tests.integration.crashes.damaging import Source, contents, damaged_copy, replies, sources
+from tests.integration.journals import long_versions_workload
+from tests.integration.journals.journal_workload import Step
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -59,6 +63,39 @@ async def damage(folder: Path, times: int) -> None:
 
 async def test_damage_is_reported_or_harmless(folder_in_memory: Path) -> None:
     await damage(folder_in_memory, 100)
+
+
+async def with_long_versions(path: Path) -> dict[str, object]:
+    """Return the records and the log, and the version of a further event, which needs the rows of all writers."""
+    async with Journal.open(path) as journal:
+        stream = long_versions_workload.handle(journal, "reader", follows="journal")
+        records = [record._record for record in await stream.records().run_collect()]
+        log = await whole_log(journal.store)
+        stream = long_versions_workload.handle(journal, "newcomer", follows="journal")
+        return {"records": records, "log": log, "next": (await stream.persist(Step(9, 9, 9, 0, 1))).version}
+
+
+async def test_damage_of_bases_is_reported_or_harmless(folder_in_memory: Path) -> None:
+    kept, read = folder_in_memory / "kept", folder_in_memory / "read"
+    kept.mkdir()
+    async with Journal.open(kept / "journal.db") as journal:
+        for request in range(8):
+            for caller in range(4):
+                await long_versions_workload.persist(journal, 0, caller, request)
+    shutil.copytree(kept, read)
+    source = Source("long versions", kept, await with_long_versions(read / "journal.db"), [])
+    chance, reported = Random(1), 0
+    for number in range(100):
+        path = folder_in_memory / str(number) / "journal.db"
+        done = damaged_copy(source, path.parent, chance)
+        is_verified = not verify_journal(path).damages
+        try:
+            assert await with_long_versions(path) == source.contents, done
+        except (CorruptJournalError, JournalFormatError):
+            assert not is_verified, done
+            reported += 1
+        shutil.rmtree(path.parent)
+    assert reported > 20
 
 
 @pytest.mark.soak(seconds=60)

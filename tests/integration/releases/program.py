@@ -126,6 +126,18 @@ class NodeCommands:
         hall = self._node.journal.replicated_event_stream("hall", Reserved, replica_id=self._node.replica_id, **options)
         await hall.persist(Reserved(seat, guest))
 
+    async def sell(self, *pods: str) -> None:
+        """Let a writer for each pod persist two events, after it has observed the whole stream."""
+        for pod in pods:
+            sales = self._node.journal.replicated_event_stream("sales", Reserved, replica_id=pod)
+            sales.observe(await sales.version())
+            await sales.persist([Reserved("1", pod), Reserved("2", pod)])
+
+    async def sales(self) -> dict[tuple[str, str], dict[str, int]]:
+        """Return the version of each event of `sell`."""
+        records = await self._stream("sales", Reserved).records().run_collect()
+        return {(record.data.guest, record.data.seat): dict(record.version) for record in records}
+
     async def update(self, key: str, type_name: str, method: str, *arguments: Any, **quorum: Any) -> str:
         """Call a method of a key's value, and return the log that has the change."""
         token = await self._keys.update(

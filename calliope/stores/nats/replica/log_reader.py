@@ -112,4 +112,4 @@ class NatsLogReader:
 
     async def stream_version(self, stream_id: str) -> VersionVector:
         """Return the last counter of each writer of a stream."""
-        return VersionVector((await self._notes.versions(stream_id)).counters)
+        return VersionVector(await self._notes.counters(stream_id))

@@ -29,7 +29,7 @@ from calliope.stores.nats.message import Composition
 from calliope.stores.nats.replica.commit import Commit
 from calliope.stores.nats.replica.commits import NatsCommits, StoredCommit
 from calliope.stores.nats.replica.guarded_publisher import GuardedPublisher
-from calliope.stores.nats.replica.notes import NatsNotes, together
+from calliope.stores.nats.replica.notes import NatsNotes, Versions, together
 from calliope.stores.nats.replica.state_writer import StateWriter
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.protocol import AppendRequest
@@ -276,7 +276,7 @@ class Redo:
         await together(works)
 
     async def _note_versions(self, commit: Commit, stream_id: str, last: int, known: StreamVersions | None) -> None:
-        changes = {
+        changes: Versions = {
             writer: (counter, token, decode_observed(observed))
             for changed, writer, counter, token, observed in commit.versions
             if changed == stream_id

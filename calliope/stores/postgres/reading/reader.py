@@ -9,6 +9,7 @@ from typing import Any, cast
 import msgspec
 
 from calliope.errors import CorruptRecordError, EventsRemovedError
+from calliope.stores.postgres.bases import bases_of, read_again_if_damaged
 from calliope.stores.postgres.by_type import PostgresTypeIndex
 from calliope.stores.postgres.client.rows import Connection as Connection
 from calliope.stores.postgres.client.rows import fetched
@@ -20,7 +21,7 @@ from calliope.stores.postgres.removing.removed import has_removals, removed_befo
 from calliope.stores.protocol import Page, StoredSnapshot, StreamKind, StreamSummary, before_last_seen
 from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.stores.rows.event_rows import LAST_POSITION, RowReaders, number_before
-from calliope.stores.rows.row_pages import rows_before_damage, run_of_page
+from calliope.stores.rows.row_pages import decoded_run, has_differences, rows_before_damage, run_of_page
 from calliope.stores.rows.snapshot_rows import snapshot_checksum
 from calliope.stores.rows.state_rows import text_behind
 from calliope.stores.run import RecordRun
@@ -35,17 +36,19 @@ class PostgresReader:
 
     Attributes:
         connection: the connection to read with.
+        bases: the bases of long versions.
         summaries: the summaries of blocks of events.
         type_index: the index of types.
     """
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
-        self._row_readers = RowReaders(self.stored_types)
+        self.bases = bases_of(connection)
+        self._row_readers = RowReaders(self.stored_types, self.bases.version)
         self.summaries = PostgresSummaries(connection)
         self.type_index = PostgresTypeIndex(connection)
         ranges = SearchRanges(connection, self.summaries)
-        self._search = PostgresSearch(connection, self._row_readers, ranges, self.type_index)
+        self._search = PostgresSearch(connection, self._row_readers, self.bases, ranges, self.type_index)
 
     def head(self) -> int:
         """Return the highest position, or 0 if there are no events."""
@@ -55,6 +58,9 @@ class PostgresReader:
 
     def stream_page(self, stream_id: str, after: int, limit: int, kind: StreamKind | None = None) -> Page:
         """Return records of one stream; see `EventStore.read_stream`."""
+        return read_again_if_damaged(lambda: self._stream_page(stream_id, after, limit, kind))
+
+    def _stream_page(self, stream_id: str, after: int, limit: int, kind: StreamKind | None) -> Page:
         found = rows_of_stream(self.connection, stream_id, kind, after, limit)
         rows, head = found.rows, found.head
         if not rows:
@@ -62,20 +68,26 @@ class PostgresReader:
         if found.has_removals and number_before(rows[0]) > after:
             through = removed_before(self.connection, rows[0][LAST_POSITION])
             if through is None:
-                return self.stream_page(stream_id, after, limit, kind)
+                return self._stream_page(stream_id, after, limit, kind)
             if through > after:
                 raise EventsRemovedError(stream_id, through)
         reader, last = self._row_readers.of(stream_id), rows[-1][LAST_POSITION]
-        run = run_of_page(rows_before_damage(rows, reader, after), reader, after, limit)
+        rows = rows_before_damage(rows, reader, after)
+        if found.has_bases and has_differences(rows):
+            with self.bases.reading_ahead(rows):
+                run = decoded_run(rows, reader, limit)
+        else:
+            run = run_of_page(rows, reader, after, limit)
         return Page(run, head if found.is_all and run.last_position == last else run.last_position, head)
 
     def all_page(self, selection: Selection, after: int, limit: int) -> Page:
         """Return records of all streams; see `EventStore.read_all`."""
-        return self._search.forwards(selection, after, limit)
+        return read_again_if_damaged(lambda: self._search.forwards(selection, after, limit))
 
     def backward_page(self, selection: Selection, before: int, limit: int) -> BackwardPage:
         """Return records of all streams, the newest first; see `SearchingStore.read_backwards`."""
-        return self._search.backwards(selection, max(min(before - 1, self.head()), 0), limit)
+        through = max(min(before - 1, self.head()), 0)
+        return read_again_if_damaged(lambda: self._search.backwards(selection, through, limit))
 
     def log(self, after: int, limit: int) -> list[StoredRecord]:
         """Return at least one record after a position. There are fewer than `limit` records if they are large.

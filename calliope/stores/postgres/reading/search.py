@@ -10,6 +10,7 @@ Types lead through their index. Where it does not list their rows, the summaries
 """
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from itertools import pairwise
 
 from calliope.errors import CorruptRecordError
@@ -20,6 +21,7 @@ from calliope.stores.postgres.reading.statements import TAG_STEPS_MAX, Found, ro
 from calliope.stores.postgres.removing.removed import check_not_removed, has_removals, removed_ranges
 from calliope.stores.protocol import Page
 from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.replica.bases import Bases
 from calliope.stores.rows.event_rows import RowReaders, position_before
 from calliope.stores.rows.row_pages import SCAN_POSITIONS_MAX, Gathered
 from calliope.stores.rows.type_index import part_of
@@ -34,10 +36,16 @@ class PostgresSearch:
     """Searches with one connection."""
 
     def __init__(
-        self, connection: Connection, row_readers: RowReaders, ranges: SearchRanges, types: PostgresTypeIndex
+        self,
+        connection: Connection,
+        row_readers: RowReaders,
+        bases: Bases,
+        ranges: SearchRanges,
+        types: PostgresTypeIndex,
     ) -> None:
         self._connection = connection
         self._row_readers = row_readers
+        self._bases = bases
         self._ranges = ranges
         self._types = types
         self._head: int | None = None  # at the last page; only speed depends on this
@@ -117,11 +125,12 @@ class PostgresSearch:
         """Return the matching records up to a position, from rows that were read backwards."""
         records: list[StoredRecord] = []
         searched = high
-        for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
-            if position_before(row) < high and len(records) <= limit:
-                own = selection.among(self._row_readers.of(stream_id).records(row))
-                records += [record for record in reversed(own) if record.position <= high]
-                searched = position_before(row)
+        with self._bases_of(found):
+            for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
+                if position_before(row) < high and len(records) <= limit:
+                    own = selection.among(self._row_readers.of(stream_id).records(row))
+                    records += [record for record in reversed(own) if record.position <= high]
+                    searched = position_before(row)
         if len(records) > limit:
             del records[limit:]
             searched = records[-1].position - 1
@@ -138,9 +147,10 @@ class PostgresSearch:
         """
         gathered = Gathered(selection, after, limit, without_gaps=selection.is_everything, explain=self._explain(found))
         try:
-            for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
-                if not gathered.add(self._row_readers.of(stream_id).records(row)):
-                    return gathered.records, gathered.through
+            with self._bases_of(found):
+                for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
+                    if not gathered.add(self._row_readers.of(stream_id).records(row)):
+                        return gathered.records, gathered.through
             if found.is_all and selection.is_everything:
                 self._check_gaps(found, [gathered.through, found.edge + 1])
         except CorruptRecordError:
@@ -148,6 +158,9 @@ class PostgresSearch:
                 return gathered.records, gathered.through
             raise
         return gathered.records, found.edge if found.is_all else gathered.through
+
+    def _bases_of(self, found: Found) -> AbstractContextManager[None]:
+        return self._bases.reading_ahead(found.rows) if found.has_bases else nullcontext()
 
     def _check_gaps(self, found: Found, positions: list[int]) -> None:
         explain = self._explain(found)

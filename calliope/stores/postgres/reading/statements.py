@@ -7,7 +7,7 @@ bytes, so that it sends no more than readers get.
 from typing import Any, NamedTuple
 
 from calliope.limits import POSITION_MAX
-from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS
+from calliope.stores.postgres.additions import FORMAT_WITH_BASES, FORMAT_WITH_REMOVALS
 from calliope.stores.postgres.by_type import Listing
 from calliope.stores.postgres.client.rows import Connection, fetched
 from calliope.stores.record import Selection, StreamKind
@@ -73,6 +73,7 @@ class Found(NamedTuple):
         head: the journal's highest position.
         has_removals: whether events were ever removed from the journal.
         is_id_unused: whether no stream of any kind has the id; only `rows_of_stream` finds that out.
+        has_bases: whether rows of the journal may store their versions as differences.
     """
 
     rows: list[Row]
@@ -82,6 +83,7 @@ class Found(NamedTuple):
     head: int
     has_removals: bool
     is_id_unused: bool
+    has_bases: bool
 
 
 def _paged(rows: str, order: str, edge: str = "head", is_id_unused: str = "false") -> str:
@@ -191,7 +193,8 @@ def _found(connection: Connection, statement: str, asked: dict[str, Any]) -> Fou
     ]
     is_all = len(rows) == count < asked["limit"]
     stream_ids = [row[-1] for row in result]
-    return Found(rows, stream_ids, is_all, edge, head, form >= FORMAT_WITH_REMOVALS, bool(is_id_unused))
+    has_removals, has_bases = form >= FORMAT_WITH_REMOVALS, form >= FORMAT_WITH_BASES
+    return Found(rows, stream_ids, is_all, edge, head, has_removals, bool(is_id_unused), has_bases)
 
 
 _CONDITIONS = {

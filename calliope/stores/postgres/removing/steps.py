@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from calliope.stores.postgres.additions import FORMAT_WITH_REMOVALS, allow_removals
+from calliope.stores.postgres.additions import FORMAT_WITH_BASES, FORMAT_WITH_REMOVALS, allow_removals
+from calliope.stores.postgres.bases import delete_unused_bases
 from calliope.stores.postgres.by_type import forget_empty_parts
 from calliope.stores.postgres.client.rows import Connection, fetched, insert_statement, inserted
 from calliope.stores.record import decode_attributes
@@ -86,6 +87,8 @@ class RemovalStep:
             return self._without_stream(connection)
         if last is None:
             return Progress(removed)
+        if kind == "replicated" and form >= FORMAT_WITH_BASES:
+            delete_unused_bases(connection, stream, last.sequence_number)
         connection.execute(_PUT_START, (stream, last.sequence_number, last.last, version if is_whole else 0))
         return Progress(last.sequence_number, is_finished=last.sequence_number == goal)
 

@@ -8,7 +8,7 @@
     stream_version
                  for each writer of a replicated stream: its last counter, its token, and what it had observed
     crdt_state   the state of each CRDT key, with a CRC-32
-    replica_fact small named facts about this replica and its peers
+    replica_fact small named facts about this replica and its peers, and the rows of `bases.py`
 
 A commit writes all this together with the events, while it holds the lock on the journal's row. So any number of
 processes can add entries, in the order of their commits. No process trusts its memory: the version,
@@ -28,8 +28,10 @@ from typing import Any, cast
 
 import psycopg
 
+from calliope.stores.postgres.bases import insert_bases
 from calliope.stores.postgres.client.rows import Connection as Connection
 from calliope.stores.postgres.client.rows import insert_statement, inserted
+from calliope.stores.replica.bases import Bases
 from calliope.stores.replica.log_batch import LogBatch
 from calliope.stores.replica.log_pages import LOG_PAGE_ENTRIES_MAX
 from calliope.stores.replica.log_state import LogState
@@ -197,7 +199,7 @@ def stored_log(rows: Sequence[tuple[object, ...]], known: StoredLog) -> StoredLo
 
 
 def entries_of(rows: Sequence[tuple[object, ...]]) -> list[tuple[int, LogEntry]]:
-    """Return entries with their log positions, from the result of `ENTRIES_AFTER` or `HELD_ENTRIES`."""
+    """Return entries as stored, with their log positions, from the result of `ENTRIES_AFTER` or `HELD_ENTRIES`."""
     return [
         (position, LogEntry(log_id, number, kind, checksum, body))
         for position, log_id, number, kind, checksum, body in cast(list[tuple[Any, ...]], rows)
@@ -226,6 +228,7 @@ class PostgresLog:
 
     Args:
         connection: the connection that runs the transaction.
+        bases: the bases as that connection sees them.
         before: the log before the transaction.
         held: entries that were already read, by log id and number.
         fences: the fact that names the removed replicas, if the transaction needs it.
@@ -237,12 +240,14 @@ class PostgresLog:
     def __init__(
         self,
         connection: Connection,
+        bases: Bases,
         before: StoredLog,
         held: dict[tuple[str, int], LogEntry],
         fences: bytes | None = None,
     ) -> None:
         self._fences = fences
         self._connection = connection
+        self._bases = bases
         self._before = before
         self._held = held
         self.may_delete_states = True
@@ -254,7 +259,8 @@ class PostgresLog:
                 rows = cursor.execute(HELD_ENTRIES.encode(), ([log_id], [number])).fetchall()
             for _, entry in entries_of(rows):
                 self._held[log_id, number] = entry
-        return self._held.get((log_id, number))
+        stored = self._held.get((log_id, number))
+        return stored and self._bases.whole(stored)
 
     def fences(self) -> bytes | None:
         """Return the fact that names the removed replicas, or None."""
@@ -270,11 +276,13 @@ class PostgresLog:
         batch.finish()
         state, numbers, lineage = batch.state, self._numbers(batch), lineage or self._before.lineage
         connection = self._connection
+        short, new_bases = self._bases.finish(batch.entries, state.position)
         entries = [
             (position, numbers[entry.log_id], entry.number, entry.kind, entry.checksum, entry.body)
-            for position, entry in batch.entries
+            for position, entry in short
         ]
         inserted(connection, _INSERT_ENTRIES, entries)
+        insert_bases(connection, new_bases)
         for positions in batch.archived:
             connection.execute(_DELETE_EVENTS, positions)
         self._save_states(batch.states)

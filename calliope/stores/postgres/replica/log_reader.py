@@ -4,9 +4,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
 from calliope.stores.log_tail import last_log_position
+from calliope.stores.postgres.bases import BASE_FACTS, bases_of, entries_for_tail, read_again_if_damaged
 from calliope.stores.postgres.replica.log import ENTRIES_AFTER, LOG, Connection, StoredLog, entries_of, stored_log
+from calliope.stores.replica.bases import Bases
 from calliope.stores.replica.log_pages import LOG_PAGE_ENTRIES_MAX, gathered_page
-from calliope.stores.replica.stream_versions import StreamVersions, WriterVersion, decode_observed
+from calliope.stores.replica.replicated_staging import versions_in
+from calliope.stores.replica.stream_versions import StreamVersions
 from calliope.stores.replica_store import LogPage, StoredState
 from calliope.stores.rows.state_rows import StateRow, checked_state, text_behind
 from calliope.stores.versioned import LogEntry
@@ -64,7 +67,8 @@ class PostgresLogReader:
 
     def entries_after(self, after: int, bytes_max: int) -> list[tuple[int, LogEntry]]:
         """Return the entries after a log position with their positions, at most `bytes_max` bytes."""
-        return entries_of(self._rows(ENTRIES_AFTER, (after, bytes_max)))
+        rows = entries_of(self._rows(ENTRIES_AFTER, (after, bytes_max)))
+        return entries_for_tail(bases_of(self._connection), rows, bytes_max)
 
     def page(self, have: VersionVector, after: int, bytes_max: int) -> LogPage:
         """Return a page of the log; see `ReplicaStore.read_log`.
@@ -72,6 +76,9 @@ class PostgresLogReader:
         The head is read first and the floor last. So entries written meanwhile are left for the next page, and entries
         deleted meanwhile are below the floor.
         """
+        return read_again_if_damaged(lambda: self._page(have, after, bytes_max))
+
+    def _page(self, have: VersionVector, after: int, bytes_max: int) -> LogPage:
         asked = _LACKED, (list(have), list(have.values()))
         head_found, lacked, floor = self._several((_HEAD, ()), asked, (_FLOOR, ()))
         head = cast(int, head_found[0][0])
@@ -94,7 +101,9 @@ class PostgresLogReader:
         byte_count = sum([len(entry.body) for _, entry in entries])
         is_cut = len(entries) == LOG_PAGE_ENTRIES_MAX or byte_count > bytes_max
         rest = LogPage([], last_log_position(entries) if is_cut else end, head, _vector(floor))
-        return gathered_page(entries, have, start=start, end=rest, bytes_max=bytes_max)
+        bases = bases_of(self._connection)
+        whole = ((position, bases.whole(entry)) for position, entry in entries)  # only as many as fit are restored
+        return gathered_page(whole, have, start=start, end=rest, bytes_max=bytes_max)
 
     def state(self, key: str) -> StoredState | None:
         """Return the state of a key, after checking it."""
@@ -114,7 +123,8 @@ class PostgresLogReader:
 
     def facts(self) -> dict[str, bytes]:
         """Return all facts."""
-        return dict(cast(list[tuple[str, bytes]], self._rows("SELECT name, value FROM replica_fact", ())))
+        rows = self._rows("SELECT name, value FROM replica_fact WHERE NOT starts_with(name, %s)", (BASE_FACTS,))
+        return dict(cast(list[tuple[str, bytes]], rows))
 
     def stream_version(self, stream_id: str) -> VersionVector:
         """Return the last counter of each writer of a stream."""
@@ -135,13 +145,12 @@ class PostgresLogReader:
             return cursor.execute(statement.encode(), asked).fetchall()
 
 
-def stream_versions(rows: Sequence[tuple[object, ...]]) -> dict[str, StreamVersions]:
+def stream_versions(rows: Sequence[tuple[object, ...]], bases: Bases) -> dict[str, StreamVersions]:
     """Return the versions of the writers by stream id, from the result of `STREAM_VERSIONS`."""
-    found: dict[str, StreamVersions] = {}
-    for stream_id, writer, counter, token, observed in cast(list[tuple[str, str, int, bytes, bytes]], rows):
-        versions = found.setdefault(stream_id, StreamVersions())
-        versions.writers[writer] = WriterVersion(counter, token, decode_observed(observed))
-    return found
+    found: dict[str, list[tuple[str, int, bytes, bytes]]] = {}
+    for row in cast(list[tuple[str, str, int, bytes, bytes]], rows):
+        found.setdefault(row[0], []).append(row[1:])
+    return {stream_id: versions_in(writers, bases) for stream_id, writers in found.items()}
 
 
 def _vector(rows: Sequence[tuple[Any, ...]]) -> VersionVector:

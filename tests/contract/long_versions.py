@@ -42,6 +42,7 @@ class WithLowThreshold:
     def _low_threshold(self, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(stream_versions, "LONG", request.param)
         monkeypatch.setattr(bases, "BASES_CACHED_MAX", 2)
+        monkeypatch.setattr(bases, "CACHED_BYTES_MAX", 200)
 
 
 class LongVersionsContract:
@@ -104,6 +105,7 @@ class LongVersionsContract:
         """Writers have observed anything, also less than the base, and events that the journal lacks."""
         monkeypatch.setattr(stream_versions, "LONG", 2)
         monkeypatch.setattr(bases, "BASES_CACHED_MAX", 2)
+        monkeypatch.setattr(bases, "CACHED_BYTES_MAX", 4_000 * seed)
         dice, model = Random(seed), MemoryStore()
         known = {f"pod-{number}": 3 for number in range(40)}
         async with self.opened(tmp_path) as first, self.opened(tmp_path) as second:

@@ -14,9 +14,9 @@ Invariants:
   on, and no entry after the next base's `log_position`.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from itertools import pairwise
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import accumulate, pairwise
 from typing import NamedTuple, Protocol
 from zlib import crc32
 
@@ -31,7 +31,12 @@ from calliope.stores.rows.event_rows import ATTRIBUTES, Row
 from calliope.stores.versioned import LogEntry, Versioned
 
 BASES_CACHED_MAX = 32
-"""How many bases a connection keeps."""
+"""How many decoded bases a connection keeps."""
+
+CACHED_BYTES_MAX = 8 * 1024 * 1024
+"""About how many bytes of encoded bases a connection keeps. A read across streams needs one base for each stream."""
+
+_NAME_BYTES = 40  # a usual writer in an encoded version
 
 _LACKING = -1  # in a difference, the counter of a writer that only the base names
 _UNCHANGED = msgspec.Raw(encode_observed({}))
@@ -85,8 +90,10 @@ class Bases:
     def __init__(self, rows: BaseRows) -> None:
         self._rows = rows
         # After a rollback or a restore, a position can have another base. So a key includes the checksum.
-        self._cached: Recent[BaseKey, bytes | dict[str, int]] = Recent(BASES_CACHED_MAX)
-        self._read_ahead: Mapping[BaseKey, bytes] = {}
+        self._cached: Recent[BaseKey, dict[str, int]] = Recent(BASES_CACHED_MAX)
+        self._encoded: dict[BaseKey, bytes] = {}
+        self._encoded_bytes = 0
+        self._last_read: BaseKey | None = None
         self._new: dict[BaseKey, tuple[int, bytes]] = {}
         self._cuts: dict[tuple[str, bytes], Difference] = {}
 
@@ -114,9 +121,9 @@ class Bases:
             changed, key = _changed(difference), difference.base
             raise_counters(counters, changed)
             replaced[key] = replaced[key] & changed.keys() if key in replaced else set(changed)
-        with self._having(replaced):
-            for key, names in replaced.items():
-                raise_counters(counters, self._copy_of(key) | dict.fromkeys(names, _LACKING))
+        self._fetch(differences)
+        for key, names in replaced.items():
+            raise_counters(counters, self._copy_of(key) | dict.fromkeys(names, _LACKING))
 
     def whole(self, entry: LogEntry) -> LogEntry:
         """Return the entry of a row. If that is impossible, the result does not match its checksum."""
@@ -126,18 +133,11 @@ class Bases:
                 return msgspec.structs.replace(entry, body=body)
         return entry
 
-    @contextmanager
-    def reading_ahead(self, rows: Iterable[Row]) -> Iterator[None]:
-        """Read the bases of some event rows at once, and keep them during the block."""
-        keys: set[BaseKey] = set()
+    def read_ahead(self, rows: Iterable[Row]) -> None:
+        """Read the bases of some event rows with one statement."""
         with suppress(ValueError):  # the reader of a damaged row reports it
-            for row in rows:
-                if row[ATTRIBUTES][:1] == SHORT_ATTRIBUTES:
-                    attributes = decode_attributes(row[ATTRIBUTES])
-                    assert isinstance(attributes, ShortAttributes)
-                    keys.add(attributes.observed.base)
-        with self._having(keys):
-            yield
+            short = [decode_attributes(row[ATTRIBUTES]) for row in rows if row[ATTRIBUTES][:1] == SHORT_ATTRIBUTES]
+            self._fetch([each.observed for each in short if isinstance(each, ShortAttributes)])
 
     # Writing, while the connection holds the journal's lock.
 
@@ -187,36 +187,42 @@ class Bases:
         """Forget what a transaction has staged."""
         self._new, self._cuts = {}, {}
 
-    @contextmanager
-    def _having(self, keys: Iterable[BaseKey]) -> Iterator[None]:
-        lacking = [key for key in keys if key not in self._cached]
-        self._read_ahead = self._rows.versions(lacking) if len(lacking) > 1 else {}
-        try:
-            yield
-        finally:
-            self._read_ahead = {}
+    def _fetch(self, differences: Iterable[Difference]) -> None:
+        """Put the bases of some differences into the cache, as far as they fit."""
+        sizes = {each.base: each.size * _NAME_BYTES for each in differences if each.base not in self._encoded}
+        keys = [key for key, total in zip(sizes, accumulate(sizes.values()), strict=True) if total <= CACHED_BYTES_MAX]
+        if len(keys) > 1:
+            self._keep({key: encoded for key, encoded in self._rows.versions(keys).items() if crc32(encoded) == key[2]})
 
     def _copy_of(self, key: BaseKey) -> dict[str, int]:
-        if key in self._cached:
+        # A copy is faster than decoding. But among many streams, a decoded base leaves the cache before its next use.
+        if key == self._last_read or key in self._cached:
             return self._decoded(key).copy()
-        # A read across many streams needs a base only once, and a copy for the cache would slow it down.
-        encoded = self._cached[key] = self._checked(key)
-        return decode_observed(encoded)
+        self._last_read = key
+        return decode_observed(self._encoded.get(key) or self._read(key))
 
     def _decoded(self, key: BaseKey) -> dict[str, int]:
         base = self._cached.get(key)
-        if not isinstance(base, dict):
-            base = self._cached[key] = decode_observed(base or self._checked(key))
+        if base is None:
+            base = self._cached[key] = decode_observed(self._encoded.get(key) or self._read(key))
         return base
 
-    def _checked(self, key: BaseKey) -> bytes:
+    def _read(self, key: BaseKey) -> bytes:
         if key in self._new:
             return self._new[key][1]
         _, position, checksum = key
-        encoded = self._read_ahead.get(key) or self._rows.version(key)
+        encoded = self._rows.version(key)
         if encoded is None or crc32(encoded) != checksum:
             raise CorruptRecordError(None, f"the version that was stored at position {position} is damaged or missing")
+        self._keep({key: encoded})
         return encoded
+
+    def _keep(self, bases: dict[BaseKey, bytes]) -> None:
+        size = sum(map(len, bases.values()))
+        if self._encoded_bytes + size > CACHED_BYTES_MAX:
+            self._encoded, self._encoded_bytes = {}, 0
+        self._encoded |= bases
+        self._encoded_bytes += size
 
 
 def stored_observed(encoded: bytes) -> dict[str, int] | Difference:

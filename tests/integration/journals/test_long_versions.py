@@ -28,7 +28,7 @@ async def test_a_stored_sample_has_its_versions_and_takes_more(sample, urls, tmp
             await check(journal, [])
             reply = await handle(journal, "newcomer", "journal").persist(Step(1, 0, 0, 0, 1))
     assert reply.sequence_number == 19
-    newcomer = reply.records[0].writer  # after a restore from a dump, the name has a suffix
+    (newcomer,) = [name for name in reply.version if name.startswith("newcomer")]  # a restore adds a suffix
     assert dict(reply.version) == {**past(*REQUESTS[-1]), "till-0-0": 6, "till-0-1": 6, "till-0-2": 6, newcomer: 1}
 
 

@@ -74,8 +74,8 @@ class PostgresReader:
         reader, last = self._row_readers.of(stream_id), rows[-1][LAST_POSITION]
         rows = rows_before_damage(rows, reader, after)
         if found.has_bases and has_differences(rows):
-            with self.bases.reading_ahead(rows):
-                run = decoded_run(rows, reader, limit)
+            self.bases.read_ahead(rows)
+            run = decoded_run(rows, reader, limit)
         else:
             run = run_of_page(rows, reader, after, limit)
         return Page(run, head if found.is_all and run.last_position == last else run.last_position, head)

@@ -10,7 +10,6 @@ Types lead through their index. Where it does not list their rows, the summaries
 """
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
 from itertools import pairwise
 
 from calliope.errors import CorruptRecordError
@@ -125,12 +124,13 @@ class PostgresSearch:
         """Return the matching records up to a position, from rows that were read backwards."""
         records: list[StoredRecord] = []
         searched = high
-        with self._bases_of(found):
-            for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
-                if position_before(row) < high and len(records) <= limit:
-                    own = selection.among(self._row_readers.of(stream_id).records(row))
-                    records += [record for record in reversed(own) if record.position <= high]
-                    searched = position_before(row)
+        if found.has_bases:
+            self._bases.read_ahead(found.rows)
+        for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
+            if position_before(row) < high and len(records) <= limit:
+                own = selection.among(self._row_readers.of(stream_id).records(row))
+                records += [record for record in reversed(own) if record.position <= high]
+                searched = position_before(row)
         if len(records) > limit:
             del records[limit:]
             searched = records[-1].position - 1
@@ -146,11 +146,12 @@ class PostgresSearch:
         Records before a damaged row are returned; the next page then starts with the damage and raises.
         """
         gathered = Gathered(selection, after, limit, without_gaps=selection.is_everything, explain=self._explain(found))
+        if found.has_bases:
+            self._bases.read_ahead(found.rows)
         try:
-            with self._bases_of(found):
-                for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
-                    if not gathered.add(self._row_readers.of(stream_id).records(row)):
-                        return gathered.records, gathered.through
+            for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
+                if not gathered.add(self._row_readers.of(stream_id).records(row)):
+                    return gathered.records, gathered.through
             if found.is_all and selection.is_everything:
                 self._check_gaps(found, [gathered.through, found.edge + 1])
         except CorruptRecordError:
@@ -158,9 +159,6 @@ class PostgresSearch:
                 return gathered.records, gathered.through
             raise
         return gathered.records, found.edge if found.is_all else gathered.through
-
-    def _bases_of(self, found: Found) -> AbstractContextManager[None]:
-        return self._bases.reading_ahead(found.rows) if found.has_bases else nullcontext()
 
     def _check_gaps(self, found: Found, positions: list[int]) -> None:
         explain = self._explain(found)

@@ -22,6 +22,7 @@ from replication.transports.memory import MemoryNetwork
 
 EVENTS = 2_000
 NEXT_EVENTS = 100
+SETTLING_SECONDS = 3.0  # entries that were sent twice are still on their way when the new node has all
 PATIENCE_SECONDS = 600.0
 
 
@@ -75,7 +76,9 @@ async def measure(folder: Path, writer_count: int) -> None:
             async with node(folder, network, "second", "first") as second:
                 await first.wait_until_held(2, PATIENCE_SECONDS)
                 show("a new node fetches the stream, s", time.process_time() - began)
-                show("a new node fetches the stream, MB sent", (sent := first.sent_bytes + second.sent_bytes) / 1e6)
+                show("a new node fetches the stream, MB sent", (first.sent_bytes + second.sent_bytes) / 1e6)
+                await anyio.sleep(SETTLING_SECONDS)
+                sent = first.sent_bytes + second.sent_bytes
                 with timed("the next event at both nodes, ms", 1e3 / NEXT_EVENTS):
                     for number in range(NEXT_EVENTS):
                         await stream.persist(Sold(number))

@@ -7,6 +7,7 @@ import pytest
 
 from calliope import Journal, UntypedEvent
 from calliope.errors import CorruptJournalError, JournalFormatError
+from tests.integration.journals import long_versions_workload
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -44,6 +45,17 @@ async def test_a_dump_opens_for_writing_and_then_for_reading(tmp_path, has_remov
     assert [await add(restored), await add(restored)] == [2, 3]
     async with Journal.open(restored, read_only=True) as journal:
         assert await journal.event_stream("till", UntypedEvent).version() == 3
+
+
+async def test_a_dump_keeps_long_versions_and_their_format(tmp_path):
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        done = [await long_versions_workload.persist(journal, 0, 0, 0)]
+    restored = load(tmp_path / "restored.db", dump_of(tmp_path / "shop.db"))
+    async with Journal.open(restored) as journal:
+        done += [await long_versions_workload.persist(journal, 0, 0, request) for request in range(1, 8)]
+        await long_versions_workload.check(journal, done)
+    with closing(sqlite3.connect(restored)) as connection:
+        assert connection.execute("PRAGMA user_version").fetchone() == (5,)
 
 
 async def test_a_dump_can_replace_its_newer_journal(tmp_path):

@@ -143,8 +143,8 @@ async def test_a_new_handle_merges_only_the_last_of_many_ended_logs(memory_journ
     for number in range(1, 21):
         await store_of(memory_journal).use_log(f"berlin~{number}")
         await stream(memory_journal, "berlin").persist(ItemAdded("1"))
-    merges, merge = [], stream_versions.WriterVersion.merge_into
-    monkeypatch.setattr(stream_versions.WriterVersion, "merge_into", lambda *given: merges.append(merge(*given)))
+    merges, merge = [], stream_versions.StreamVersions._merge
+    monkeypatch.setattr(stream_versions.StreamVersions, "_merge", lambda *call: merges.extend(call[2]) or merge(*call))
     reply = await stream(memory_journal, "berlin").persist(ItemAdded("2"))
     assert (len(reply.version), sum(reply.version.values()), len(merges)) == (20, 21, 1)
 

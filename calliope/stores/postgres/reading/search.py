@@ -20,6 +20,7 @@ from calliope.stores.postgres.reading.statements import TAG_STEPS_MAX, Found, ro
 from calliope.stores.postgres.removing.removed import check_not_removed, has_removals, removed_ranges
 from calliope.stores.protocol import Page
 from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.replica.bases import Bases
 from calliope.stores.rows.event_rows import RowReaders, position_before
 from calliope.stores.rows.row_pages import SCAN_POSITIONS_MAX, Gathered
 from calliope.stores.rows.type_index import part_of
@@ -34,10 +35,16 @@ class PostgresSearch:
     """Searches with one connection."""
 
     def __init__(
-        self, connection: Connection, row_readers: RowReaders, ranges: SearchRanges, types: PostgresTypeIndex
+        self,
+        connection: Connection,
+        row_readers: RowReaders,
+        bases: Bases,
+        ranges: SearchRanges,
+        types: PostgresTypeIndex,
     ) -> None:
         self._connection = connection
         self._row_readers = row_readers
+        self._bases = bases
         self._ranges = ranges
         self._types = types
         self._head: int | None = None  # at the last page; only speed depends on this
@@ -117,6 +124,8 @@ class PostgresSearch:
         """Return the matching records up to a position, from rows that were read backwards."""
         records: list[StoredRecord] = []
         searched = high
+        if found.has_bases:
+            self._bases.read_ahead(found.rows)
         for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
             if position_before(row) < high and len(records) <= limit:
                 own = selection.among(self._row_readers.of(stream_id).records(row))
@@ -137,6 +146,8 @@ class PostgresSearch:
         Records before a damaged row are returned; the next page then starts with the damage and raises.
         """
         gathered = Gathered(selection, after, limit, without_gaps=selection.is_everything, explain=self._explain(found))
+        if found.has_bases:
+            self._bases.read_ahead(found.rows)
         try:
             for row, stream_id in zip(found.rows, found.stream_ids, strict=True):
                 if not gathered.add(self._row_readers.of(stream_id).records(row)):

@@ -91,18 +91,16 @@ async def test_a_node_that_runs_only_for_a_moment_deletes_expired_keys(opened):
         assert await node.replicator.keys().run_collect() == ["session 0"]
 
 
-async def test_a_replica_that_runs_only_for_a_moment_forgets_a_single_deleted_key():
-    store = await new_store()
-    async with running(store) as replica:
-        await replica.replicator.update("cart", ORSet, lambda cart: cart.add("milk"))
-        await replica.replicator.delete("cart")
-        await replica.replicator.finish()
-    assert store.checkpoint == 0
-    async with running(store) as replica:
-        await replica.replicator.get("cart", ORSet)
-        await replica.replicator.finish()
-    assert store.checkpoint > 0
-    assert not await store.states(limit=1)
+async def test_a_node_that_runs_only_for_a_moment_forgets_a_single_deleted_key(opened):
+    async with opened() as node:
+        await node.replicator.update("cart", ORSet, lambda cart: cart.add("milk"))
+        await node.replicator.delete("cart")
+    async with opened() as node:
+        assert node.journal.store.checkpoint == 0
+        await node.replicator.get("cart", ORSet)
+    async with opened() as node:
+        assert node.journal.store.checkpoint > 0
+        assert not await node.journal.store.states(prefix="cart", limit=1)
 
 
 async def test_a_replica_closes_without_a_checkpoint_until_earlier_runs_have_left_many_entries():

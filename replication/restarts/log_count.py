@@ -9,8 +9,8 @@ from replication.complaints import printable
 from replication.core.message_fields import LOGS_MAX
 
 FIRST_WARNING = 2_048
-"""A node warns at this many logs, and at each start from then on. A stream with one event of each log has about 70 MB
-by then, and grows with the square of the logs."""
+"""A node warns at this many logs, and at each start from then on. By then a new node needs about 40 MB to fetch a
+stream with one event of each log, and that grows with the square of the logs."""
 
 WARNING_STEP = 8_192
 """A node warns again when the logs reach a multiple of this."""

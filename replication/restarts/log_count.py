@@ -9,7 +9,7 @@ from replication.complaints import printable
 from replication.core.message_fields import LOGS_MAX
 
 FIRST_WARNING = 2_048
-"""A node warns at this many logs, and at each start from then on. By then a new node needs about 40 MB to fetch a
+"""A node warns at this many logs, and at each start from then on. By then a new node needs about 50 MB to fetch a
 stream with one event of each log, and that grows with the square of the logs."""
 
 WARNING_STEP = 8_192

@@ -1,4 +1,4 @@
-"""What SQLite and PostgreSQL must do with long versions: keep differences, and let nobody outside notice."""
+"""What SQLite and PostgreSQL must do with long versions: keep differences, and show only whole versions."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -177,6 +177,8 @@ async def test_a_write_under_way_puts_nothing_of_lost_commits_into_the_journal(s
         take_step = getattr(owner, step)
 
         async def go_back_first(*arguments):
+            if step == "carry_out" and not arguments[1]:  # it completes an earlier commit; a write passes its versions
+                return await take_step(*arguments)
             monkeypatch.setattr(owner, step, take_step)
             await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(servers.go_back(), loop))
             return await take_step(*arguments)

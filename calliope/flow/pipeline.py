@@ -114,6 +114,7 @@ class Run(Generic[R]):
         finally:
             await host.end(self._task)
             self._ended.set()
+        # An error of the block itself takes precedence, and an error that `result()` has raised is not raised twice.
         if self._error is not None and not self._error_is_known and (error is None or cancelled_by_us):
             raise self._error
         return cancelled_by_us
@@ -125,7 +126,7 @@ class Run(Generic[R]):
             if self._disposing and isinstance(error, anyio.get_cancelled_exc_class()):
                 raise
             self._error = error
-            if not self._listeners:
+            if not self._listeners:  # no call of `result()` would raise it, so the block would go on without its stream
                 self._block.cancel(error)
         finally:
             self._ended.set()

@@ -71,12 +71,13 @@ class _Chunks(Generic[T]):
     async def _pull(self) -> Sequence[T]:
         if self._ended:
             return ()
-        if self._inlet is None:
+        if self._inlet is None:  # only now, so that an iterator that is never used has nothing to close
             self._inlet, self._drop = self._open(), dropper()
         demand, self._demand = self._demand, self._demand * 2 if self._demand < CHUNK else EVERYTHING
         try:
             chunk = await pull(self._inlet, demand, ALL if demand == EVERYTHING else Demand(demand, is_open_ended=True))
         except BaseException as error:
+            # Also after a cancellation: the interrupted pull may have lost elements, so the run cannot go on.
             await self._close_after(error)
             if isinstance(error, StopAsyncIteration):  # it would end the loop silently
                 raise RuntimeError("a function given to a stage raised StopAsyncIteration") from error

@@ -94,6 +94,8 @@ def stage_plain(tables: EventTables[S, R], request: AppendRequest, staged: R) ->
     """
     kind, event_id = request.kind, request.event_id
     stream = tables.stream(request.stream_id, kind)
+    # The event id comes before the expected version. A retry expects the version from before its own first attempt,
+    # and would be rejected although it was written.
     if event_id is not None and (earlier := written_before(tables, request, stream, staged)) is not None:
         return earlier
     if request.expected_version is not None or stream.kind != kind:
@@ -101,7 +103,7 @@ def stage_plain(tables: EventTables[S, R], request: AppendRequest, staged: R) ->
     if kind != "plain":
         raise ValueError(NEEDS_WRITER)
     records = stage_events(tables, request, stream, staged)
-    if event_id is not None:
+    if event_id is not None:  # a retry may be in the same batch, when no table has this id yet
         staged.named[stream.number, event_id] = records
     return records
 

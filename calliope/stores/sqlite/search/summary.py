@@ -3,7 +3,7 @@
 A summary may include more than its block contains, but never less. So it stays valid when events are removed.
 
 It is stored as a msgpack array of its fields, followed by the CRC-32 of that array (4 bytes, little-endian). The CRC
-starts with the number of the block.
+starts with the lowest 32 bits of the block's number, in two's complement.
 """
 
 from bisect import bisect_left
@@ -98,7 +98,8 @@ def checked_body(block: int, data: bytes) -> bytes:
 
 
 def _checksum(block: int, body: bytes) -> bytes:
-    return crc32(body, block).to_bytes(_CHECKSUM_BYTES, "little")
+    # The index of types has negative numbers. `crc32` would cut them in the same way, but warns since Python 3.15.
+    return crc32(body, block & 0xFFFF_FFFF).to_bytes(_CHECKSUM_BYTES, "little")
 
 
 def _type_numbers(types: Iterable[int | bytes]) -> set[int]:

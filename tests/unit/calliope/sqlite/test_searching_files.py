@@ -204,3 +204,13 @@ async def test_searches_agree_with_a_list_while_two_writers_append_and_remove(
                 older = await backwards(one, selection, before=middle + 1, limit=limit)
                 assert older[::-1] + await forwards(two, selection, middle, limit) == selection.among(log), selection
     assert damages_of(path) == []
+
+
+@pytest.mark.parametrize(
+    ("block", "checksum"),
+    [(7, "3536aa9a"), (2**32 + 7, "3536aa9a"), (-2, "748bce02"), (-2251662374731756, "0046e81f")],
+)
+def test_a_block_number_beyond_32_bits_keeps_its_stored_checksum(block: int, checksum: str):
+    stored, content = bytes.fromhex("940102910390" + checksum), summary.Summary(1, 2, [3], [])
+    assert summary.encode_summary(block, content) == stored
+    assert summary.decode_summary(block, stored) == content

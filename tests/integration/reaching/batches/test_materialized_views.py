@@ -14,12 +14,13 @@ MAILING = 'CREATE MATERIALIZED VIEW IF NOT EXISTS "Mailing" AS SELECT email FROM
 
 OUTSIDE = [
     "CREATE VIEW near AS SELECT email FROM person",
-    "CREATE FUNCTION by_text() RETURNS text LANGUAGE sql AS 'SELECT max(email) FROM near'",
+    # Since version 17, PostgreSQL fills a materialized view without the session's search path.
+    "CREATE FUNCTION by_text() RETURNS text LANGUAGE sql AS 'SELECT max(email) FROM public.near'",
     "CREATE FUNCTION parsed() RETURNS text LANGUAGE sql RETURN by_text()",
     "CREATE MATERIALIZED VIEW far AS SELECT parsed()",
     "CREATE TABLE former () INHERITS (person)",
     "CREATE MATERIALIZED VIEW aged AS SELECT * FROM former WITH NO DATA",
-    "CREATE MATERIALIZED VIEW exported AS SELECT query_to_xml('TABLE person', true, true, '')",
+    "CREATE MATERIALIZED VIEW exported AS SELECT query_to_xml('TABLE public.person', true, true, '')",
     "CREATE MATERIALIZED VIEW through AS SELECT * FROM near",
     "CREATE MATERIALIZED VIEW unrelated AS SELECT lower(version())",
 ]

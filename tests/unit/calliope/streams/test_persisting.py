@@ -1,5 +1,6 @@
 """`persist` names the argument that it rejects, on every store, and writes nothing."""
 
+import sys
 from enum import StrEnum
 from types import MappingProxyType
 from uuid import UUID
@@ -34,6 +35,8 @@ class Label(StrEnum):
 
 RECURSIVE: dict[str, object] = {}
 RECURSIVE["itself"] = RECURSIVE
+# Since Python 3.14, only the size of the stack limits the encoder's depth. So it can reach the limit on bytes first.
+ENDLESS = "it is nested more than 500" + (f"|.* at most {METADATA_BYTES_MAX}" if sys.version_info >= (3, 14) else "")
 
 DEEP: list[object] = []
 for _ in range(NESTING_MAX):
@@ -73,7 +76,7 @@ for _ in range(NESTING_MAX):
         ({"metadata": {"a": UUID(int=1)}}, ValueError, "metadata must be plain data"),
         ({"metadata": {"a": float("nan")}}, ValueError, "metadata must be plain data"),
         ({"metadata": {1: "a"}}, ValueError, "metadata must be plain data with text keys"),
-        ({"metadata": RECURSIVE}, ValueError, "metadata .*itself.* cannot be stored: it is nested more than 500"),
+        ({"metadata": RECURSIVE}, ValueError, f"metadata .*itself.* cannot be stored: ({ENDLESS})"),
         ({"metadata": {"a": DEEP}}, ValueError, "cannot be stored: it is nested more than 500 levels"),
         (
             {"metadata": {"a": "x" * METADATA_BYTES_MAX}},

@@ -179,6 +179,9 @@ def containing_itself():
     return ring
 
 
+# Since Python 3.14, only the size of the stack limits the encoder's depth. A ring can reach the limit on bytes first.
+OR_TOO_LARGE = f"|at most {DOCUMENT_BYTES_MAX} bytes" if sys.version_info >= (3, 14) else ""
+
 REFUSED = {
     "an object": (lambda: {"a": [0, object()]}, TypeError, r"document\['a'\]\[1\] cannot be stored"),
     "a set": (lambda: {"tags": {"x", "y"}}, TypeError, r"document\['tags'\] cannot be stored"),
@@ -187,7 +190,7 @@ REFUSED = {
     "a large int": (lambda: {"a": 2**64}, ValueError, r"document\['a'\] .*64 bits"),
     "a surrogate": (lambda: {"notes": "\ud800"}, ValueError, r"document\['notes'\] .*surrogate"),
     "too deep": (lambda: nested(33), ValueError, "over 32 deep"),
-    "itself": (containing_itself, ValueError, r"document\['one'\].*contains itself"),
+    "itself": (containing_itself, ValueError, r"document\['one'\].*contains itself" + OR_TOO_LARGE),
     "too large": (lambda: [[["x" * 1000] * 1000] * 1000] * 1000, ValueError, f"at most {DOCUMENT_BYTES_MAX} bytes"),
 }
 

@@ -395,7 +395,14 @@ class HidesWhatStatesContain(ReplicaCore):
         return super().receive(now, peer, message)
 
 
-@plant("a fence ignored", "fences", first_seed=38)
+def draw_removals(seed):
+    """Return a plan in which replicas are often removed while only some of their peers have their last entries."""
+    plan = draw(seed)
+    weights = plan.weights | {"remove": 2.0, "write": 30.0, "cut": 4.0, "compact": 0.0}
+    return replace(plan, shape="mesh", weights=weights)
+
+
+@plant("a fence ignored", "fences", draw_plan=draw_removals)
 class IgnoresFences(ReplicaCore):
     """Accepts any entry of a removed replica that another peer relays."""
 

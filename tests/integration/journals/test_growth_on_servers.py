@@ -1,9 +1,11 @@
 """The rows of the growth tests that depend on the store, on PostgreSQL and NATS. They count the work of the client."""
 
 from functools import partial
+from math import inf
 
 import pytest
 
+from replication.keys.writes import sweeping
 from tests.growth import bystanders, stored
 from tests.growth.rows import Row
 from tests.growth.table import FEEDS, KEY_WAITS
@@ -22,6 +24,12 @@ ROWS = [
     ),
     Row("stored/prefixes", stored.prefixes, (50, 500), (200, 2_000)),
 ]
+
+
+@pytest.fixture(autouse=True)
+def no_sweep(monkeypatch):
+    """A node reads all its keys once, ten seconds after its start. That must not count for the call that runs then."""
+    monkeypatch.setattr(sweeping, "DELAY_SECONDS", inf)
 
 
 @pytest.fixture(scope="module")

@@ -173,14 +173,16 @@ def nested(depth):
     return [nested(depth - 1)] if depth else 1
 
 
-def containing_itself():
-    ring = {"filler": [*range(1000)]}
+def containing_itself(filler_count):
+    ring = {"filler": [*range(filler_count)]}
     ring["one"] = ring["two"] = ring
     return ring
 
 
-# Since Python 3.14, only the size of the stack limits the encoder's depth. A ring can reach the limit on bytes first.
-OR_TOO_LARGE = f"|at most {DOCUMENT_BYTES_MAX} bytes" if sys.version_info >= (3, 14) else ""
+# A ring exceeds both limits. The error depends on how deep Python lets the encoder go before it has too many bytes.
+# Since 3.14, only the size of the stack limits that depth, so even a small ring can be too large first.
+A_RING = r"document\['one'\].*contains itself"
+EITHER_LIMIT = f"{A_RING}|at most {DOCUMENT_BYTES_MAX} bytes"
 
 REFUSED = {
     "an object": (lambda: {"a": [0, object()]}, TypeError, r"document\['a'\]\[1\] cannot be stored"),
@@ -190,7 +192,8 @@ REFUSED = {
     "a large int": (lambda: {"a": 2**64}, ValueError, r"document\['a'\] .*64 bits"),
     "a surrogate": (lambda: {"notes": "\ud800"}, ValueError, r"document\['notes'\] .*surrogate"),
     "too deep": (lambda: nested(33), ValueError, "over 32 deep"),
-    "itself": (containing_itself, ValueError, r"document\['one'\].*contains itself" + OR_TOO_LARGE),
+    "a small ring": (lambda: containing_itself(0), ValueError, A_RING if sys.version_info < (3, 14) else EITHER_LIMIT),
+    "a large ring": (lambda: containing_itself(1000), ValueError, EITHER_LIMIT),
     "too large": (lambda: [[["x" * 1000] * 1000] * 1000] * 1000, ValueError, f"at most {DOCUMENT_BYTES_MAX} bytes"),
 }
 

@@ -23,6 +23,7 @@ INSTALL_NEWEST = $(MICROMAMBA) create --quiet --yes --channel conda-forge
 WITH_NEWEST_POSTGRES = folder=$$(mktemp -d) && trap 'rm -rf "$$folder"' EXIT && chmod 755 "$$folder" \
 	&& $(INSTALL_NEWEST) --prefix "$$folder/postgres" postgresql && export PATH="$$folder/postgres/bin:$$PATH" \
 	&& postgres --version
+PYTHON_VERSIONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml)
 
 LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
@@ -50,7 +51,7 @@ PYTEST = $(BIN)/python $(RUN_TESTS)
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo notebooks test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools postgres lowest older desktop windows platforms bench lock clean
+.PHONY: demo notebooks test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools pythons postgres lowest older desktop windows platforms bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/pyvenv.cfg:
@@ -119,6 +120,14 @@ newer-tools:
 newer: newer-tools  ## the tests of newer syntax, of PostgreSQL, and the long ones, on the newest Python and PostgreSQL
 	$(MAKE) $(NEWER) test-all ARGS="tests/unit/personal tests/unit/calliope/nats/test_address.py"
 	$(WITH_NEWEST_POSTGRES) && { $(MAKE) $(NEWER) postgres VARIANTS=selected; status=$$?; $(MAKE) $(NEWER) long && exit $$status; }
+
+pythons:  ## `make test` on each version of Python that pyproject.toml names
+	$(if $(MICROMAMBA),,$(error `make pythons` needs micromamba, which is not on the PATH))
+	$(MAKE) --keep-going $(PYTHON_VERSIONS:%=test-on-%)
+
+test-on-%:
+	[ -x $(VENV)-python$*/bin/python ] || $(INSTALL_NEWEST) --prefix "$(CURDIR)/$(VENV)-python$*" python=$*
+	$(MAKE) PYTHON=$(VENV)-python$*/bin/python VENV=$(VENV)-$* test
 
 postgres: $(VENV)/.has-dev  ## the folders with most tests of PostgreSQL, without the long tests
 	$(PYTEST) --dist worksteal -m "not soak" $(POSTGRES_TESTS) $(ARGS)

@@ -40,6 +40,7 @@ async def former_members(bench, size):
         await request(0)  # the first question on a connection names all logs
         with bench.traffic(name, REPEATS):
             await bench.each(name, request)
+    await bench.checkpoint()
     with bench.traffic("idle second"):
         await bench.idle()
 
@@ -78,6 +79,7 @@ async def absent_devices(bench, size):
         node = await bench.enter(bench.node(name, network, peers, settings=settings))
     await counting(node, replicas=2, timeout=LONG)(0)
     await asyncio.sleep(1)
+    await bench.checkpoint()
     await bench.idle()
     await bench.each("readiness", lambda _: node.why_not_ready())
 

@@ -128,6 +128,11 @@ class Bench:
         sent = sum(node.sent_bytes for node in self._nodes) - before
         self.costs[name].counts["sent"] = max(sent / count, FLOORS["sent"])
 
+    async def checkpoint(self):
+        """Store what earlier calls have changed. Otherwise a timer does, and the next measurement may count that."""
+        for node in self._nodes:
+            await node.replicator.checkpoint()
+
     async def each(self, name, call, count=REPEATS):
         """Measure calls one after the other, with what they cause in other tasks. A first call warms the caches."""
         await call(count)
@@ -141,8 +146,7 @@ class Bench:
 
     async def crowd(self, name, call, count):
         """Measure concurrent calls."""
-        for node in self._nodes:  # or they might pay for storing what earlier calls have changed
-            await node.replicator.checkpoint()
+        await self.checkpoint()
         with self.counting(name, count):
             await asyncio.gather(*map(call, range(count)))
 

@@ -38,6 +38,7 @@ async def ended_logs(bench, size):
     await asyncio.sleep(2)
     await bench.each("write at both", counting(node, replicas=2, timeout=LONG))
     await bench.each("sync", lambda _: node.sync(LONG), 5)
+    await bench.checkpoint()
     await bench.idle()
 
 

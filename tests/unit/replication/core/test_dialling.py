@@ -83,3 +83,10 @@ def test_a_replica_without_connections_dials_however_late_it_is():
     anna.do(anna.core.disconnected(anna.now, "ben"))
     anna.do(anna.core.tick(anna.now, late_seconds=60))
     assert "carla:1" in dialled(anna.wait(3))[-1]
+
+
+def test_members_with_neighbouring_addresses_are_not_dialled_together():
+    """They may be in one zone that is lost. The members of the other zones must not wait for all of them."""
+    names = [f"{zone}{number:02}" for zone in "xy" for number in range(3 * DIALLED_MAX)]
+    first_turn = dialled(introduced(*names).wait(5))[0]
+    assert {address[0] for address in first_turn} == {"x", "y"}

@@ -6,6 +6,7 @@ import anyio
 import pytest
 
 from replication.core.forks.checksums import FACT_PREFIX
+from replication.core.stability import Stability
 from replication.engine import engine, write_queue
 from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in
@@ -67,3 +68,29 @@ async def test_entries_queue_after_an_arrival_and_keep_their_space_awake(tmp_pat
             assert not space.is_resting()
             queue._admit_after(0)
             await ana.wait_until_held(2, PATIENCE)
+
+
+async def test_a_hub_rests_longer_than_its_device_and_still_counts_it_as_heard(tmp_path, monkeypatch):
+    monkeypatch.setattr(engine, "HUB_ROUNDS", 10**5)
+    async with hub_in(tmp_path) as hub:
+        [secret] = await admitted(hub, "acme", "ana")
+        async with hub.space("acme") as space, device(hub, "acme", "ana", secret) as ana:
+            ours, clock = space.node._engine, space.node._engine._clock
+            await add(ana, "pump", replicas=2)
+            await until(lambda: ours._ticks_at > clock() + 3600 and space.node._core.stable == space.node.held)
+            assert ana._engine._ticks_at < clock() + 3600
+            monkeypatch.setattr(ours, "_clock", lambda: clock() + 60)
+            assert ours.members()[1].age_seconds < 30
+
+
+async def test_a_hub_stores_what_its_devices_hold_when_the_space_closes(tmp_path, monkeypatch):
+    """Its next opening needs that for the stable version. Its rounds are too rare to have stored it."""
+    monkeypatch.setattr(Stability, "advance", lambda *_: None)
+    async with hub_in(tmp_path) as hub:
+        [secret] = await admitted(hub, "acme", "ana")
+        async with hub.space("acme") as space, device(hub, "acme", "ana", secret) as ana:
+            await add(ana, "pump", replicas=2)
+            await until(lambda: space.node.is_level_with("ana"))
+            held = space.node.held
+    async with hub_in(tmp_path) as hub, hub.space("acme") as space:
+        assert space.node._core._parts.members.stable(held) == held

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Annotated, assert_type
 
 from calliope import (
+    ConcurrentVersions,
     EventStream,
     Journal,
     PersistReply,
@@ -83,6 +84,12 @@ async def use(journal: Journal) -> None:
     snapshot: Snapshot[Order] | None = await journal.snapshots.load_snapshot("order-17", Order)
     if snapshot is not None:
         state = snapshot.state
+
+
+async def conflicts_have_the_type_of_their_events(journal: Journal) -> None:
+    reply = await journal.replicated_event_stream("order-17", Paid, replica_id="berlin").persist(Paid())
+    assert_type(ConcurrentVersions.of_reply(reply), ConcurrentVersions[Paid])
+    assert_type(ConcurrentVersions.of(reply.records), ConcurrentVersions[Paid])
 
 
 async def followed_values_have_their_type(node: Node, board: ORMap[str]) -> None:

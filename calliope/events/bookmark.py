@@ -16,8 +16,9 @@ import re
 from typing import NamedTuple, Self
 from zlib import crc32
 
+from calliope.errors import shortened
 from calliope.events.recorded_event import RecordedEvent
-from calliope.limits import POSITION_MAX
+from calliope.limits import POSITION_MAX, checked_number
 from calliope.stores.record import StoredRecord
 
 _TEXT = re.compile("([0-9]{1,19})(?:-([0-9a-f]{8})?(?:-([0-9a-f]{8}))?(?<!-))?(?:[.]([0-9]{1,19})--([0-9a-f]{8}))?")
@@ -26,6 +27,18 @@ _TEXT = re.compile("([0-9]{1,19})(?:-([0-9a-f]{8})?(?:-([0-9a-f]{8}))?(?<!-))?(?
 def stamp_of(record: StoredRecord) -> int:
     """Return the stamp of a record. It leaves out the stream id and the tags, which may name a person."""
     return crc32(f"{record.timestamp}\0{record.type.name}\0{record.sequence_number}".encode())
+
+
+def check_offset(name: str, value: object) -> None:
+    """Raise `TypeError` or `ValueError` unless an argument of a query is a position or a sequence number."""
+    if type(value) is int and 0 <= value <= POSITION_MAX:
+        return
+    if isinstance(value, str):
+        raise TypeError(
+            f"{name} must be an int, not {shortened(value)}. To continue from a bookmark, pass it as `after` to"
+            " journal.records or journal.live_records, whose `prefix` selects streams"
+        )
+    checked_number(name, value)
 
 
 class Bookmark(NamedTuple):

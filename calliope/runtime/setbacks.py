@@ -20,7 +20,10 @@ T = TypeVar("T")
 
 REFUSED = "the journal has lost events on which this request may rely; nothing was written: read again, then repeat it"
 
-REMEDY = "Reload what has read the lost events from a live query, or from a feed without records_of or checked_ids"
+REMEDY = (
+    "Reload what has read the lost events from a live query without a bookmark, or from a feed without records_of or"
+    " checked_ids"
+)
 """Ends the log line of a setback. Nothing else tells these readers."""
 
 

@@ -4,8 +4,9 @@ from collections import deque
 from dataclasses import replace
 from typing import Generic, TypeVar
 
+from calliope.events.bookmark import check_offset
 from calliope.flow import Source
-from calliope.limits import POSITION_MAX, checked_number
+from calliope.limits import POSITION_MAX
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.run import RecordRun
@@ -26,7 +27,7 @@ def backward_source(store: EventStore, selection: Selection, until: int | None, 
         TypeError, ValueError: `until` is not a valid position.
     """
     if until is not None:
-        checked_number("until", until)
+        check_offset("until", until)
     return Source.from_inlet(
         lambda: _BackwardInlet(store, selection, POSITION_MAX if until is None else until, decoder)
     )

@@ -16,8 +16,9 @@ from calliope.errors import (
     EventsRemovedError,
     StreamKindError,
 )
+from calliope.events.bookmark import check_offset
 from calliope.flow import Source
-from calliope.limits import POSITION_MAX, RESERVED, checked_number
+from calliope.limits import POSITION_MAX, RESERVED
 from calliope.stores.protocol import EventStore, Page, StreamSummary
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.run import RecordRun, Run
@@ -64,6 +65,9 @@ class Reading:
         selection: the records to read; if it has a stream id, only those of that stream.
         after: start after this sequence number (one stream) or position (journal).
         closed: is asked when the stream has no further events.
+
+    Attributes:
+        head: the journal's highest position when the last page across streams was read.
     """
 
     def __init__(
@@ -73,6 +77,7 @@ class Reading:
         self.store = store
         self.selection = selection
         self.after = after
+        self.head = 0
         self._last_position = 0  # of the record with the number `after`; 0: unknown
         is_journal = selection.stream_id is None
         self.place_of: Callable[[StoredRecord], int] = attrgetter("position" if is_journal else "sequence_number")
@@ -93,7 +98,7 @@ class Reading:
         else:
             page = await self.store.read_all(self.selection, after=self.after, limit=limit)
             # Move past the records that did not match too, so that the next page does not search them again.
-            self.after = max(self.after, page.through)
+            self.after, self.head = max(self.after, page.through), page.head
         # Before the filter below: the cursor must also pass the records that the filter drops.
         self._step_behind(page.run)
         if (self.selection.since, self.selection.before, self.selection.or_replicated) != (None, None, None):
@@ -219,9 +224,9 @@ def stored_source(
     Raises:
         TypeError, ValueError: `after` or `until` is not a valid position.
     """
-    checked_number("after", after)
+    check_offset("after", after)
     if until is not None:
-        checked_number("until", until)
+        check_offset("until", until)
     return Source.from_inlet(lambda: StoredInlet(Reading(store, selection, after, closed), decoder, until))
 
 
@@ -233,7 +238,7 @@ def live_source(
     Raises:
         TypeError, ValueError: `after` is not a valid position.
     """
-    checked_number("after", after)
+    check_offset("after", after)
     return Source.from_inlet(lambda: LiveInlet(Reading(store, selection, after, closed), decoder))
 
 

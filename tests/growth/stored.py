@@ -46,6 +46,10 @@ async def stored_streams(bench, size):
     await bench.each("query", lambda number: listed(journal.event_stream(f"s/{number}/", Added).query()))
     await bench.each("streams(prefix)", lambda number: listed(journal.streams(f"s/{size - 1 - number}/")))
     await bench.each("save_snapshot", save)
+    newest = await journal.newest_records().run_first()
+    await bench.each("bookmark", lambda _: journal.bookmark(newest))
+    bookmark = await journal.bookmark(newest)
+    await bench.each("records(bookmark)", lambda _: listed(journal.records(bookmark)))
     await bench.each("load_snapshot", lambda number: journal.snapshots.load_snapshot(f"s/{number}/", int))
     await bench.idle()
 

@@ -25,6 +25,7 @@ from typing import Any
 
 from calliope.domain.derived.index import DerivedIndex
 from calliope.domain.derived.inlet import DerivedInlet, DerivedRecord
+from calliope.events.bookmark import check_offset
 from calliope.events.codec import stored_names
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow import Source
@@ -93,14 +94,14 @@ class DerivedStream:
 
         The source raises the errors of `Journal.records` and of the predicate.
         """
-        checked_number("after", after)
+        check_offset("after", after)
         if until is not None:
-            checked_number("until", until)
+            check_offset("until", until)
         return self._numbered(self._stored, after, until)
 
     def live_query(self, after: int = 0) -> Source[DerivedRecord[Any]]:
         """Yield the records of `query`, then new records as they are committed, forever."""
-        checked_number("after", after)
+        check_offset("after", after)
         return self._numbered(self._live, after, None)
 
     def _numbered(

@@ -26,7 +26,10 @@ def checked_after(after: After) -> After:
         TypeError, ValueError: it is neither "now" nor a position.
     """
     if isinstance(after, str) and after != "now":
-        raise ValueError(f'after must be a position of the journal or "now", not {after!r}')
+        raise ValueError(
+            f'after must be a position of the journal or "now", not {after!r}. Pass record.position instead of a'
+            " bookmark: a follower stores its own progress, and detects restores by itself"
+        )
     return after if after == "now" else checked_number("after", after)
 
 

@@ -10,7 +10,7 @@ from functools import partial
 from secrets import token_bytes
 from typing import Any, NamedTuple, TypeVar
 
-from calliope.errors import ConditionFailedError, EventsRemovedError
+from calliope.errors import ConditionFailedError, EventsRemovedError, StaleBookmarkError
 from calliope.events.bookmark import Bookmark
 from calliope.events.position import LocalPosition, Position
 from calliope.flow import Source
@@ -126,7 +126,7 @@ class Matcher:
         return number, len(setbacks)
 
     def checking(self, after: int, selection: Selection, records: Source[T]) -> Source[T]:
-        """Return the records of a selection. If `after` is from a read before a restore, raise `ValueError` instead."""
+        """Return the records of a selection. They fail if `after` is from a read before a restore."""
         if not isinstance(after, Position):
             return records
         return Source.single(after).map_async(partial(self._check_position, selection), 1).flat_map(lambda _: records)
@@ -200,8 +200,8 @@ class Matcher:
         return query.selection
 
 
-def _stale(after: int, position: int) -> ValueError:
-    return ValueError(
+def _stale(after: int, position: int) -> StaleBookmarkError:
+    return StaleBookmarkError(
         f"after={after} is from before a restore, or from another journal: the event at position {position} differs;"
         " read again from the start"
     )

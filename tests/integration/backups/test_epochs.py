@@ -8,7 +8,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from calliope import ConditionFailedError, Journal, Query
+from calliope import ConditionFailedError, Journal, Query, StaleBookmarkError
 from calliope.domain import DerivedStream, InMemory
 from calliope.events.bookmark import Bookmark
 from calliope.stores.protocol import StoredSnapshot
@@ -69,6 +69,16 @@ async def test_a_feed_continues_after_a_restart_but_not_after_a_restore(run, eve
             assert (await id_at(events_of(journal), number)).checksum == seen.checksum
             assert await why_stale(events_of(journal), seen) == reason
             assert await why_stale(events_of(journal), seen._replace(checksum=None)) == reason
+
+
+async def test_a_query_continues_after_a_restart_but_not_after_a_restore(run):
+    async with run("before") as journal:
+        bookmark = await journal.bookmark(await shared(journal).records().run_first())
+    async with run("before") as journal:
+        assert await journal.records(bookmark).run_collect() == []
+    async with run("after") as journal:
+        with pytest.raises(StaleBookmarkError):
+            await journal.records(bookmark).run_collect()
 
 
 async def test_a_condition_fails(run):

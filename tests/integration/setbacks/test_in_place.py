@@ -1,12 +1,13 @@
 """Restores that end no connection: the tables or the streams are replaced on a running server."""
 
+from contextlib import aclosing
 from functools import partial
 
 import anyio
 import nats
 import pytest
 
-from calliope import CorruptJournalError, Journal
+from calliope import CorruptJournalError, Journal, StaleBookmarkError
 from calliope.copying import copy_journal
 from calliope.domain import InMemory
 from calliope.inspection import remains_of
@@ -57,6 +58,21 @@ async def test_an_open_journal_notices_that_its_tables_or_streams_were_replaced(
         async with view.running():
             assert await items_of(view, reply.position) == ["tea", *new, "last"]
         assert await stream.query().run_collect() == [Bought("last")]
+
+
+async def test_a_query_after_a_text_notices_that_its_tables_or_streams_were_replaced(place):
+    url, back_up = place
+    async with Journal.open(url) as other:
+        await buy(other, "tea")
+        restore = await back_up()
+        await buy(other, "lost")
+    async with Journal.open(url) as journal, aclosing(aiter(journal.live_records("0", types=Bought))) as live:
+        assert [(await anext(live)).data.item for _ in range(2)] == ["tea", "lost"]
+        await restore()
+        async with Journal.open(url) as other:
+            await buy(other, "jam", "rice")
+        with anyio.fail_after(120), pytest.raises(StaleBookmarkError):
+            await anext(live)
 
 
 async def test_the_remedy_for_lost_events_leaves_no_offset_and_no_snapshot_of_them(nats_url):

@@ -355,7 +355,7 @@ async def test_a_class_includes_its_subclasses_and_former_names(journal: Journal
     ("arguments", "error", "complaint"),
     [
         ({"after": -1}, ValueError, "after must be from 0"),
-        ({"after": None}, TypeError, "after must be an int, not None"),
+        ({"after": None}, TypeError, 'after must be an int, .* or "0" for the start, not None'),
         ({"tags": ["a", ""]}, ValueError, "tag must not be empty"),
         ({"tags": [5]}, TypeError, "tag must be a str, not 5"),
         ({"types": ""}, ValueError, "type must not be empty"),

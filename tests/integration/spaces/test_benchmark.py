@@ -1,4 +1,4 @@
-"""The benchmark of spaces, at a tiny size. It kills a hub while its devices write."""
+"""The benchmark of spaces, at a tiny size."""
 
 import subprocess
 import sys
@@ -12,8 +12,9 @@ def test_the_benchmark_runs_and_no_acknowledged_write_is_missing(tmp_path):
     sizes = ["--spaces", "8", "--active", "4", "--woken", "2", "--seconds", "0.1", "--directory", str(tmp_path)]
     command = [sys.executable, "-m", "benchmarks.spaces", *sizes]
     result = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=True)
-    assert all(f"\n{title}: " in result.stdout for title in ("lone writes", "waking", "writing"))
-    assert "after a kill, 0 of" in result.stdout
+    titles = "8 closed spaces", "4 of them with an idle device", "wake a space and write to it"
+    assert all(f"{title}: " in result.stdout for title in titles)
+    assert "after a kill, 0 of 6 " in result.stdout
     assert not list(tmp_path.iterdir())
 
 

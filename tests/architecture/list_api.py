@@ -1,9 +1,6 @@
-"""Lists what a release offers, so that a test can check that later releases still offer it.
+"""Lists the public names of this commit: those of each module in `docs/reference/compatibility.md`.
 
-    python -m tests.architecture.list_api > tests/architecture/released_api_0.5.0.txt
-
-It prints each module of `docs/reference/compatibility.md` with its names, their arguments and their members. Run it
-on the commit that is released.
+A line is `module`, `module:name` or `module:name.member`. What can be called ends with its arguments.
 """
 
 import importlib
@@ -44,21 +41,21 @@ def arguments(function: Any) -> str:
     return f"({', '.join(words)})"
 
 
-def described(name: str, value: Any) -> Iterator[str]:
+def described(path: str, value: Any) -> Iterator[str]:
     """Yield a public name with its arguments, and its members if it is a class."""
-    yield f"  {name}{arguments(value) if callable(value) else ''}"
+    yield f"{path}{arguments(value) if callable(value) else ''}"
     if inspect.isclass(value) and not issubclass(value, BaseException):
         for member in sorted(each for each in dir(value) if not each.startswith("_")):
             if any(member in vars(base) for base in value.__mro__ if base.__module__.split(".")[0] in PACKAGES):
                 found = getattr(value, member)
-                yield f"    {member}{arguments(found) if callable(found) else ''}"
+                yield f"{path}.{member}{arguments(found) if callable(found) else ''}"
 
 
 def listed(module: ModuleType) -> Iterator[str]:
     """Yield a module and its names."""
     yield module.__name__
     for name in sorted(public_names(module)):
-        yield from described(name, getattr(module, name))
+        yield from described(f"{module.__name__}:{name}", getattr(module, name))
 
 
 def public_names(module: ModuleType) -> list[str]:
@@ -66,11 +63,6 @@ def public_names(module: ModuleType) -> list[str]:
     return module.__all__ + WITH_EXTRAS.get(module.__name__, [])
 
 
-def main() -> None:
-    """Print the list."""
-    for name in public_modules():
-        print(*listed(importlib.import_module(name)), sep="\n")
-
-
-if __name__ == "__main__":
-    main()
+def offered() -> set[str]:
+    """Return the lines of all public modules."""
+    return {line for name in public_modules() for line in listed(importlib.import_module(name))}

@@ -9,7 +9,8 @@ from pkgutil import resolve_name
 import pytest
 
 from tests.architecture.imports import MODULES, ROOT
-from tests.architecture.list_api import listed, public_modules, public_names
+from tests.architecture.list_api import offered, public_names
+from tests.architecture.released import API, lines_in
 
 pytestmark = pytest.mark.slow
 
@@ -17,16 +18,9 @@ HIDDEN = re.compile("|".join(re.findall(r'- "!(.*)"', (ROOT / "mkdocs.yml").read
 """The filters of the site. They apply to blocks that do not list their members."""
 
 
-def paths_in(lines: Iterable[str]) -> Iterator[str]:
-    """Yield `module:name` and `module:name.member` for the lines that `list_api.py` prints."""
-    for line in lines:
-        word = line.strip().partition("(")[0]
-        if not line.startswith(" "):
-            module = word
-        elif not line.startswith("    "):
-            yield (owner := f"{module}:{word}")
-        else:
-            yield f"{owner}.{word}"
+def paths_in(lines: Iterable[str]) -> set[str]:
+    """Return `module:name` and `module:name.member` for the lines of `list_api.py`."""
+    return {line.partition("(")[0] for line in lines if ":" in line}
 
 
 def definition(owner: object, name: str) -> tuple[int, str]:
@@ -71,11 +65,8 @@ def shown() -> Iterator[tuple[int, str]]:
 
 
 def new_and_not_shown() -> list[str]:
-    lists = (ROOT / "tests" / "architecture").glob("released_api_*.txt")
-    released = {path for file in lists for path in paths_in(file.read_text().splitlines())}
-    current = {path for name in public_modules() for path in paths_in(listed(import_module(name)))}
     in_reference, found = set(shown()), []
-    for path in sorted(current - released):
+    for path in sorted(paths_in(offered()) - paths_in(lines_in(API))):
         name = re.split("[:.]", path)[-1]
         owner = resolve_name(path.removesuffix(name).removesuffix("."))
         if definition(owner, name) not in in_reference:

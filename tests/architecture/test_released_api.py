@@ -1,39 +1,24 @@
 """Programs keep working: what a released version offered can still be imported and called.
 
-`released_api_….txt` lists the public modules of a release with their names, arguments and members. `list_api.py`
-writes such a list. The lists of 0.1.0 and 0.2.4 also have the internal names that their manuals and examples used.
+`released_api.txt` lists the public modules with their names, arguments and members. For 0.1.0 and 0.2.4, it also has
+the internal names that their manuals and examples used.
 """
 
 import importlib
 import inspect
 import subprocess
 import sys
-import warnings
-from collections.abc import Iterator
 from enum import EnumType
 from itertools import zip_longest
-from pathlib import Path
+from pkgutil import resolve_name
 
 import pytest
 
 from crdts.support.old_paths import MOVED
+from tests.architecture.released import API, lines_in
 
-RELEASES = {
-    file.stem.removeprefix("released_api_"): file for file in sorted(Path(__file__).parent.glob("released_api_*.txt"))
-}
-
-MADE_BY_CALLIOPE = {("replication.records", "Records"), ("replication.records", "Collection")}
+MADE_BY_CALLIOPE = {"replication.records:Records", "replication.records:Collection"}
 """Their constructors have always needed internal objects. Programs call `Records.open` and `Records.collection`."""
-
-
-def modules_of(release: str) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
-    for line in RELEASES[release].read_text().splitlines():
-        if not line.startswith(" "):
-            members = found[line] = []
-        else:
-            members.append(line[2:])
-    return found
 
 
 def parameters(listed: str) -> list[str]:
@@ -67,33 +52,38 @@ def _before_star(names: list[str]) -> list[str]:
     return names[:star]
 
 
-def faults_of(name: str, members: list[str]) -> Iterator[str]:
-    """Yield the names and arguments that a module offered, and offers no longer."""
-    module, owner = importlib.import_module(name), None
-    for listed in members:
-        word = listed.strip().partition("(")[0]
-        place = owner if listed.startswith(" ") else module
-        path = f"{name}.{word}" if place is module else f"{name}.{getattr(owner, '__name__', owner)}.{word}"
-        if not hasattr(place, word):
-            yield f"{path} is gone"
-            continue
-        found = getattr(place, word)
-        if not listed.startswith(" "):
-            owner = found
-        if (name, word) in MADE_BY_CALLIOPE:
-            continue
-        if "(" in listed and callable(found) and not isinstance(found, EnumType):  # Python defines its arguments
-            yield from (f"{path}: {fault}" for fault in lacking(found, listed))
+def faults_of(listed: str) -> list[str]:
+    """Describe what a line of the list has offered, and this commit offers no longer."""
+    path = listed.partition("(")[0]
+    try:
+        found = resolve_name(path if ":" in path else f"{path}:")  # without a colon, an attribute would do for a module
+    except (AttributeError, ImportError):
+        return [f"{path} is gone"]
+    if path in MADE_BY_CALLIOPE or isinstance(found, EnumType):  # Python defines the arguments of an enum
+        return []
+    return [f"{path}: {fault}" for fault in lacking(found, listed)] if "(" in listed and callable(found) else []
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_released_modules_still_offer_their_names(release: str):
-    modules = modules_of(release)
-    assert modules
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)
-        faults = [fault for name, members in modules.items() for fault in faults_of(name, members)]
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_released_modules_still_offer_their_names():
+    released = lines_in(API)
+    assert released
+    faults = [fault for listed in released for fault in faults_of(listed)]
     assert not faults, "\n".join(faults)
+
+
+@pytest.mark.parametrize(
+    ("listed", "fault"),
+    [
+        ("calliope.diary", "calliope.diary is gone"),
+        ("calliope.Journal", "calliope.Journal is gone"),
+        ("calliope:Diary(url)", "calliope:Diary is gone"),
+        ("calliope:Journal.burn(self)", "calliope:Journal.burn is gone"),
+        ("calliope:Backoff(*, patience=)", "calliope:Backoff: the argument patience is gone"),
+    ],
+)
+def test_a_missing_module_name_member_or_argument_is_found(listed, fault):
+    assert faults_of(listed) == [fault]
 
 
 @pytest.mark.parametrize(

@@ -3,12 +3,14 @@
 import re
 from pathlib import Path
 
+import pytest
+
 import calliope
+from tests.architecture.released import API, COMMANDS, add_release, releases_in
 from tests.helpers.samples import STORED
 from tests.integration.releases.driver import COMMITS, LAST_RELEASE
 
-HERE = Path(__file__).parent
-CHANGELOG = (HERE.parents[1] / "CHANGELOG.md").read_text(encoding="utf-8")
+CHANGELOG = (Path(__file__).parents[2] / "CHANGELOG.md").read_text(encoding="utf-8")
 
 
 def numbers(release):
@@ -24,9 +26,19 @@ def test_the_changelog_begins_with_this_release_and_goes_back_by_number():
 
 def test_each_release_has_its_lists_and_its_samples():
     commits = dict(re.findall(r"^## (\S+)\n\n\S+, commit (\w+)\.", CHANGELOG, re.MULTILINE))
-    for kind in ("api", "commands"):
-        assert {file.stem.rpartition("_")[2] for file in HERE.glob(f"released_{kind}_*.txt")} == commits.keys()
+    assert list(releases_in(API)) == list(releases_in(COMMANDS)) == sorted(commits, key=numbers)
     assert list(COMMITS) == sorted((each for each in commits if numbers(each) >= (0, 3, 0)), key=numbers)
     for release, commit in COMMITS.items():
         assert commit.startswith(commits[release])
         assert (STORED / commit[:7]).is_dir()
+
+
+def test_a_release_adds_only_its_new_lines_and_removes_none(tmp_path):
+    file = tmp_path / "released.txt"
+    file.write_text("# 0.9.0\nget(key)\nput(key)\n")
+    add_release(file, "0.10.0", ["put(key)", "get(key, default=)"])
+    add_release(file, "0.10.0", ["put(key)", "pop(key)"])
+    add_release(file, "0.11.0", ["put(key)"])
+    with pytest.raises(ValueError, match=r"already has release 0\.9\.0"):
+        add_release(file, "0.9.0", ["clear()"])
+    assert file.read_text() == "# 0.9.0\nget(key)\nput(key)\n# 0.10.0\nget(key, default=)\npop(key)\n# 0.11.0\n"

@@ -28,10 +28,11 @@ from calliope.event_log.columns import TIME, LogRow
 from calliope.event_log.imported_rows import Ledger, fingerprint, includes
 from calliope.event_log.problems import EventLogError
 from calliope.event_log.reserved import OwnStreams, check_restorable
-from calliope.event_log.restoring import RecordedRow, time_of
+from calliope.event_log.restoring import RecordedRow
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.limits import RESERVED
+from calliope.runtime.instants import datetime_of
 from calliope.runtime.submitting import submitted_in_order
 from calliope.stores.protocol import AppendRequest, EventStore
 from calliope.stores.record import StoredRecord, memory_of
@@ -252,12 +253,12 @@ def _time_of(row: LogRow) -> str | None:
     """Return the time when the event happened or was persisted, according to the log; None if the log has no time."""
     time: str | None = row.event.attributes.metadata.get(TIME)
     if time is None and isinstance(row, RecordedRow):
-        return time_of(row.timestamp).isoformat()
+        return datetime_of(row.timestamp).isoformat()
     return time
 
 
 def _fingerprint_of(record: StoredRecord, *, timed: bool) -> bytes:
     time = record.attributes.metadata.get(TIME)
     if time is None and timed:
-        time = time_of(record.timestamp).isoformat()  # the time that an export gives the event
+        time = datetime_of(record.timestamp).isoformat()  # the time that an export gives the event
     return fingerprint(record, record.stream_id, time)

@@ -4,7 +4,7 @@ Logs from other programs have no such rows: their events get an id and a timesta
 """
 
 from collections.abc import Collection, Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 from msgspec import structs
@@ -13,13 +13,11 @@ from calliope.event_log.columns import LogRow
 from calliope.events.codec import EventCodec, UntypedEvent, tagged_if_known
 from calliope.events.values.offsets import decode_data, encode_data
 from calliope.limits import PAYLOAD_BYTES_MAX, STREAM_ID_BYTES_MAX, checked_text
+from calliope.runtime.instants import EPOCH
 from calliope.shared_keys.stream import IMPORTED_STREAM_ID
 from calliope.shared_keys.stream import STREAM_ID as KEYS_STREAM_ID
 from calliope.stores.record import NewEvent, decode_plain, is_minted
 from calliope.streams.persisting import append_request
-
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-
 
 _codec = EventCodec(UntypedEvent)
 
@@ -93,9 +91,4 @@ def restored_row(
 
 def microseconds_of(time: datetime) -> int:
     """Return a timezone-aware time in microseconds since 1970 UTC."""
-    return (time - _EPOCH) // timedelta(microseconds=1)
-
-
-def time_of(microseconds: int) -> datetime:
-    """Return the time in UTC for a number of microseconds since 1970."""
-    return _EPOCH + timedelta(microseconds=microseconds)
+    return (time - EPOCH) // timedelta(microseconds=1)

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 from calliope.limits import TIMESTAMP_MAX
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 
 MicrosecondClock = Callable[[], int]
@@ -20,7 +20,7 @@ def system_clock() -> int:
 
 def datetime_of(microseconds: int) -> datetime:
     """Return a point in time as an aware datetime in UTC."""
-    return _EPOCH + timedelta(microseconds=microseconds)
+    return EPOCH + timedelta(microseconds=microseconds)
 
 
 def microseconds_of(name: str, at: object) -> int:
@@ -34,7 +34,7 @@ def microseconds_of(name: str, at: object) -> int:
         raise TypeError(f"{name} must be a datetime, not {at!r}")
     if at.utcoffset() is None:
         raise ValueError(f"{name} must have a time zone, such as datetime.UTC; {at!r} has none")
-    microseconds = (at - _EPOCH) // _MICROSECOND
+    microseconds = (at - EPOCH) // _MICROSECOND
     if microseconds < 0:
         raise ValueError(f"{name} must not be before 1970, as {at!r} is")
     return microseconds

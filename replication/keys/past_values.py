@@ -6,11 +6,12 @@ them must be in the log. Checkpoints delete old operations that every replica ho
 
 from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import TypeVar
 
 from anyio.lowlevel import checkpoint
 
+from calliope.runtime.instants import EPOCH
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import Versioned
 from crdts import CausalityError, Crdt, Dot, Operation, VersionVector
@@ -23,8 +24,6 @@ from replication.keys.states.list_clocks import LIFT
 
 PAGE_BYTES = 1024 * 1024
 """How much of the log to read at once."""
-
-EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 C = TypeVar("C", bound=Crdt)
 

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from hashlib import sha1
 from typing import Any, Self, TypeVar
 from uuid import UUID
@@ -13,6 +13,7 @@ from calliope.domain.errors import CommandExpiredError, SharedStateWarning
 from calliope.domain.unshared import detach_error, unshared_event
 from calliope.errors import ExpectedVersionError, shortened
 from calliope.limits import checked_number, checked_text
+from calliope.runtime.instants import EPOCH
 from calliope.streams.event_stream import MicrosecondClock
 
 State = TypeVar("State")
@@ -23,8 +24,6 @@ COMMAND_ID_BYTES_MAX = 512
 
 _COMMANDS = UUID("6f8f3a1c-52bb-5a0e-9d0c-3f1a7c2b9e54").bytes
 """The namespace of event ids made from command ids. It never changes, because it is needed to recognise duplicates."""
-
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +75,7 @@ class Instruction:
 
     def check(self, version: int, clock: MicrosecondClock) -> None:
         """Raise an error if the aggregate does not have the expected version, or if the deadline has passed."""
-        if self.deadline is not None and _EPOCH + timedelta(microseconds=clock()) >= self.deadline:
+        if self.deadline is not None and EPOCH + timedelta(microseconds=clock()) >= self.deadline:
             raise CommandExpiredError(self.stream_id, self.deadline)
         if self.expected_version is not None and version != self.expected_version:
             raise ExpectedVersionError(self.expected_version, version, self.stream_id)

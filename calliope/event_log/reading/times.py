@@ -7,13 +7,14 @@ same events, whichever program saved it.
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import date, datetime, time, timedelta
 from itertools import combinations
 from typing import BinaryIO, Literal, cast, get_args
 
 from calliope.event_log.problems import TIME_FORMAT, EventLogError, UnclearValueError
 from calliope.event_log.reading.dates import TEXT_LENGTH_MAX, Order, orders_of, read_date, without_words
 from calliope.event_log.reading.zones import STATED, ZONE, offset_of
+from calliope.runtime.instants import datetime_of
 
 Named = Literal["day-first", "month-first", "year-first", "excel-1900", "excel-1904", "unix"]
 """Time formats with a name; every other format is a pattern of `strptime`, such as "%d.%m.%Y %H:%M"."""
@@ -268,4 +269,4 @@ def _from_unix(text: str) -> str:
     if factor is None:
         raise ValueError("it must have 10, 13 or 16 digits: seconds, milliseconds or microseconds since 1970")
     microseconds = round(float(text) * 1_000_000) if factor == 1 else int(whole) * (1_000_000 // factor)
-    return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=microseconds)).isoformat()
+    return datetime_of(microseconds).isoformat()

@@ -9,10 +9,11 @@ import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import lru_cache, partial
 
 from calliope.limits import RESERVED, checked_number, checked_text
+from calliope.runtime.instants import datetime_of
 from calliope.web.documents.errors import DocumentDeletedError, DocumentError, TooLargeError
 from calliope.web.documents.inventory import Inventory
 from calliope.web.documents.outlines import outlined
@@ -39,7 +40,6 @@ _ATTEMPTS_MAX = 200
 _CUT_BYTES_MAX = 40
 """How much a document grows at most when an item is divided: the second part names both its neighbours."""
 
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _log = logging.getLogger("calliope.web.documents")
 
@@ -290,4 +290,4 @@ def _is_due(entries: Sequence[Entry], count: int) -> bool:
 
 
 def _version_of(origin: str, entry: Entry) -> Version:
-    return Version(f"{origin}-{entry.id}", _EPOCH + timedelta(microseconds=entry.timestamp), entry.label)
+    return Version(f"{origin}-{entry.id}", datetime_of(entry.timestamp), entry.label)

@@ -7,8 +7,9 @@ import msgspec
 
 from calliope.event_log import LogRow
 from calliope.event_log.reserved import check_restorable
-from calliope.event_log.restoring import RecordedRow, time_of
+from calliope.event_log.restoring import RecordedRow
 from calliope.events.values.offsets import decode_data, times_from_text
+from calliope.runtime.instants import datetime_of
 from replication.complaints import printable
 from replication.http_api.plain_values import as_json
 
@@ -42,7 +43,7 @@ def _shown(row: LogRow) -> str:
         "type": event.type.name,
         "schema_version": event.type.schema_version if event.type.schema_version > 1 else None,
         "id": attributes.event_id,
-        "timestamp": time_of(row.timestamp) if isinstance(row, RecordedRow) else None,
+        "timestamp": datetime_of(row.timestamp) if isinstance(row, RecordedRow) else None,
         "tags": attributes.tags or None,
         "metadata": _readable(times_from_text(attributes.metadata)) or None,
         "data": _readable(decode_data(event.payload)),

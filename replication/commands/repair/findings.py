@@ -5,7 +5,7 @@ from base64 import b64encode
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from math import isfinite
 from pathlib import Path
 from tempfile import mkstemp
@@ -13,6 +13,7 @@ from typing import Any, BinaryIO, Literal
 
 import msgspec
 
+from calliope.runtime.instants import EPOCH
 from calliope.stores.files import sync_folder
 from calliope.stores.record import decode_plain
 from calliope.stores.versioned import Item
@@ -25,8 +26,6 @@ Outcome = Literal[
 
 INCOMPLETE: tuple[Outcome, ...] = ("partly writable", "partly written", "left out", "unknown")
 """The outcomes that a person must look at."""
-
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 @dataclass(slots=True)
@@ -90,7 +89,7 @@ def event_content(item: Item) -> dict[str, Any]:
 def time_in_words(microseconds: float) -> str:
     """Return a time since 1970 UTC in ISO 8601, or as a number if no calendar has it."""
     try:
-        return (_EPOCH + timedelta(microseconds=microseconds)).isoformat()
+        return (EPOCH + timedelta(microseconds=microseconds)).isoformat()
     except (OverflowError, ValueError):
         return str(microseconds)
 

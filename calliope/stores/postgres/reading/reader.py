@@ -6,8 +6,6 @@
 from collections.abc import Sequence
 from typing import Any, cast
 
-import msgspec
-
 from calliope.errors import CorruptRecordError, EventsRemovedError
 from calliope.stores.postgres.bases import bases_of, read_again_if_damaged
 from calliope.stores.postgres.by_type import PostgresTypeIndex
@@ -22,7 +20,7 @@ from calliope.stores.protocol import Page, StoredSnapshot, StreamKind, StreamSum
 from calliope.stores.record import Selection, StoredRecord, StoredType
 from calliope.stores.rows.event_rows import LAST_POSITION, RowReaders, number_before
 from calliope.stores.rows.row_pages import decoded_run, has_differences, rows_before_damage, run_of_page
-from calliope.stores.rows.snapshot_rows import snapshot_checksum
+from calliope.stores.rows.snapshot_rows import checked_snapshot, listed_snapshot
 from calliope.stores.rows.state_rows import text_behind
 from calliope.stores.run import RecordRun
 from calliope.stores.searching import BackwardPage
@@ -156,11 +154,7 @@ class PostgresReader:
             " WHERE snapshot_id = %(id)s AND sequence_number <= %(through)s ORDER BY sequence_number DESC LIMIT 1",
             {"id": snapshot_id, "through": through},
         )
-        if not rows:
-            return None
-        [(*fields, checksum)] = rows
-        snapshot = _snapshot(snapshot_id, *fields)
-        return snapshot if snapshot_checksum(snapshot) == checksum else msgspec.structs.replace(snapshot, payload=None)
+        return checked_snapshot(snapshot_id, rows[0]) if rows else None
 
     def since_snapshot(self, stream_id: str, through: int, limit: int) -> tuple[StoredSnapshot | None, Page]:
         """Return the newest snapshot and the events after it; see `EventStore.read_since_snapshot`.
@@ -178,11 +172,11 @@ class PostgresReader:
     def snapshots(self, snapshot_id: str) -> list[StoredSnapshot]:
         """Return all snapshots of an id without their payloads, newest first."""
         rows = self._rows(
-            "SELECT sequence_number, type, schema_version, timestamp, NULL FROM snapshot"
+            "SELECT sequence_number, type, schema_version, timestamp FROM snapshot"
             " WHERE snapshot_id = %(id)s ORDER BY sequence_number DESC",
             {"id": snapshot_id},
         )
-        return [_snapshot(snapshot_id, *row) for row in rows]
+        return [listed_snapshot(snapshot_id, row) for row in rows]
 
     def snapshot_ids(self, after: str, limit: int) -> list[str]:
         """Return ids that have snapshots, in order."""
@@ -205,9 +199,3 @@ class PostgresReader:
 def _summary(row: tuple[Any, ...]) -> StreamSummary:
     stream_id, kind, sequence_number = row
     return StreamSummary(stream_id, kind, sequence_number)
-
-
-def _snapshot(
-    snapshot_id: str, sequence_number: int, name: str, schema_version: int, timestamp: int, payload: bytes | None
-) -> StoredSnapshot:
-    return StoredSnapshot(snapshot_id, sequence_number, StoredType(name, schema_version), timestamp, payload)

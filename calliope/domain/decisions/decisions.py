@@ -10,10 +10,9 @@ from weakref import WeakKeyDictionary
 
 from typing_extensions import TypeForm
 
-from calliope.domain.aggregates.aggregate import Stored
 from calliope.domain.aggregates.decider import Decider
 from calliope.domain.aggregates.instruction import Instruction
-from calliope.domain.aggregates.plain import PlainAggregate
+from calliope.domain.aggregates.probing import stored_with
 from calliope.domain.decisions.queue import DecisionQueue, Ticket, claims_of
 from calliope.domain.errors import ConflictError
 from calliope.errors import CalliopeError, ConditionFailedError, EventsRemovedError, UnreadableEventError, shortened
@@ -192,8 +191,6 @@ class Decisions(Generic[State, Command, Event]):
         """Return the outcome of an earlier execution of the command, or None."""
         if instruction.event_id is None:
             return None
-        probes = partial(self._journal.event_stream, stream.stream_id, UntypedEvent)
-        stored: Stored[Event] | None = await PlainAggregate(self._decider, stream, probes).stored_as(
-            instruction.event_id
-        )
+        probes = self._journal.event_stream(stream.stream_id, UntypedEvent)
+        stored = await stored_with(instruction.event_id, stream, probes)
         return None if stored is None else Decided(stored.events, stored.position, duplicate=True)

@@ -420,3 +420,12 @@ def run_nested(holder: Any, value: CrdtType, session: Session, change: Callable[
     finally:
         holder._clock, value._clock, table.copies = clock, holder._dormant, copies
     return None
+
+
+def raise_interruption(interruption: BaseException, operation: Operation) -> NoReturn:
+    """Raise an error that `run_nested` has returned. An `Exception` is wrapped, with the changes made before it."""
+    if isinstance(interruption, UpdateInterruptedError):  # of an inner CRDT; callers need the outer operation
+        raise UpdateInterruptedError(operation) from interruption.__cause__
+    if isinstance(interruption, Exception):
+        raise UpdateInterruptedError(operation) from interruption
+    raise interruption

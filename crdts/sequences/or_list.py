@@ -30,9 +30,8 @@ from crdts.crdt import Crdt
 from crdts.crdt_type import CrdtType
 from crdts.elements.collecting import _List, check_index
 from crdts.elements.copies import OUTLINE, forget_outlines, lent
-from crdts.errors import UpdateInterruptedError
 from crdts.maps.map_entries import held_at, shown_at
-from crdts.maps.or_map import ORMap, check_clearing, run_nested
+from crdts.maps.or_map import ORMap, check_clearing, raise_interruption, run_nested
 from crdts.maps.part_view import PartName, view_of_part
 from crdts.sequences.rga import RGA
 from crdts.sets import ORSet
@@ -225,12 +224,8 @@ class ORList(_List[V]):
 
         interruption = run_nested(self, self._parts, session, change_parts)
         self._clock.finish(draft, "change", tuple(session.actions))
-        if isinstance(interruption, UpdateInterruptedError):
-            raise UpdateInterruptedError(draft) from interruption.__cause__
-        if isinstance(interruption, Exception):
-            raise UpdateInterruptedError(draft) from interruption
         if interruption is not None:
-            raise interruption
+            raise_interruption(interruption, draft)
         return draft
 
     def _sweep(self, parts: Parts) -> None:

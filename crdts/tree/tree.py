@@ -23,8 +23,7 @@ from crdts.crdt_type import CrdtType
 from crdts.elements import identify
 from crdts.elements.collecting import check_index
 from crdts.elements.copies import forget_outlines, lent_rows
-from crdts.errors import UpdateInterruptedError
-from crdts.maps.or_map import ORMap, check_clearing, run_nested
+from crdts.maps.or_map import ORMap, check_clearing, raise_interruption, run_nested
 from crdts.maps.part_view import PartName, view_of_part
 from crdts.support.shortening import shortened
 from crdts.tree import codec
@@ -252,12 +251,8 @@ class Tree(Crdt, Generic[V], type_name="crdts.Tree"):  # no class has this name,
         session = Session(self._clock.table, self._dormant.depth, draft, self._clock.time)
         interruption = run_nested(self, self._parts, session, change)
         self._clock.finish(draft, "change", tuple(session.actions))
-        if isinstance(interruption, UpdateInterruptedError):
-            raise UpdateInterruptedError(draft) from interruption.__cause__
-        if isinstance(interruption, Exception):
-            raise UpdateInterruptedError(draft) from interruption
         if interruption is not None:
-            raise interruption
+            raise_interruption(interruption, draft)
         return draft
 
     def _current(self) -> Shape:

@@ -224,8 +224,9 @@ async def _checked(folder: Path, *, ignore_missing_archives: bool) -> Manifest:
 
 async def _check_archives(journal: Journal) -> None:
     ledger, archive = await ledger_of(journal.store), journal.reader.archive
-    for missing in sorted(set(ledger.archives if ledger else ()) - {archive.id if archive else ""}):
+    if missing := set(ledger.archives if ledger else ()) - {archive.id if archive else ""}:
         raise CopyRefusedError(
-            f"the journal has events in archive {missing}, so a backup without it would be incomplete: name it with"
-            " archive (on the command line: --archive), or pass ignore_missing_archives (--ignore-missing-archives)"
+            f"the journal has events in archive {min(missing)}, so a backup without it would be incomplete: name it"
+            " with archive (on the command line: --archive), or pass ignore_missing_archives"
+            " (--ignore-missing-archives)"
         )

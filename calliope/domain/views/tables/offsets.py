@@ -69,8 +69,9 @@ class Entry:
         shapes: the fingerprints of the definitions that its workers have had, in the order in which they first came.
             Those that a rebuild has replaced start with "-".
         view_id: tells its view from those in other databases, also after a rebuild; empty until it needs one.
-        build: a word of 0.4.0 among the shapes, which starts with "@". Its workers warn if that word is lost. They also
-            write words with "#" and "&". These describe the tables, so they must not outlast a rebuild.
+        build: a marker that release 0.4.0 stores with the shapes. It starts with "@", and workers of that release warn
+            if it is lost. They also write markers with "#" and "&". These describe the tables, so they must not outlast
+            a rebuild.
     """
 
     position: int = 0

@@ -114,7 +114,9 @@ def decide(command: InvoiceCommand, invoice: Invoice) -> InvoiceEvent | Sequence
             (exists & ~is_paid).check(invoice)
             return _received(checked_amount("amount", amount), invoice)
         case CancelInvoice(reason):
-            (exists & ~is_paid & ~is_cancelled).check(invoice)
+            if is_paid.is_satisfied_by(invoice):
+                return []  # the payment was first; that is expected, and a receptor would log a rejection as a warning
+            (exists & ~is_cancelled).check(invoice)
             return InvoiceCancelled(_order_of(invoice), reason)
 
 

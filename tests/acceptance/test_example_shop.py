@@ -113,7 +113,7 @@ def test_an_invoice_is_either_paid_or_cancelled():
     invoice.when(CreateInvoice(ID, "Ada", TOTAL, HOUR)).then(INVOICED)
     invoice.given(INVOICED).when(ReceivePayment(TOTAL)).then(InvoicePaid(ID, TOTAL))
     invoice.given(INVOICED).when(CancelInvoice(MISSED)).then(InvoiceCancelled(ID, MISSED))
-    invoice.given(INVOICED, InvoicePaid(ID, TOTAL)).when(CancelInvoice(MISSED)).rejected("the invoice is paid already")
+    invoice.given(INVOICED, InvoicePaid(ID, TOTAL)).when(CancelInvoice(MISSED)).then()
     invoice.given(INVOICED).when(ReceivePayment(Decimal(1))).rejected("the amount of the invoice is 158.70, not 1.00")
     invoice.when(ReceivePayment(TOTAL)).rejected("the invoice does not exist")
 

@@ -7,12 +7,13 @@ from uuid import uuid4
 import anyio
 import pytest
 
-from examples.shop.invoice import InvoiceCancelled, InvoiceCreated
+from calliope.domain import Repository
+from examples.shop.invoice import CancelInvoice, InvoiceCancelled, InvoiceCreated
 from examples.shop.order import OrderCancelled, OrderCompleted, OrderPaid
 from examples.shop.reservation import ReservationCancelled, ReservationClosed
 from examples.shop.shipment import ShipmentCreated
 from tests.acceptance.shop_client import NOUNS, ShopClient
-from tests.acceptance.shop_in_process import PAY_WITHIN, ShopInProcess, serving_all, shop_in_process
+from tests.acceptance.shop_in_process import HUNG_SECONDS, PAY_WITHIN, ShopInProcess, serving_all, shop_in_process
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -144,6 +145,34 @@ async def test_a_payment_at_the_moment_of_the_deadline_has_one_outcome(client, s
         await shop.happened("headquarters", order, OrderCancelled)
         await shop.happened("sales", order, ReservationCancelled)
         assert await shop.events_of("shipping", order) == []
+
+
+async def test_a_payment_that_overtakes_the_cancellation_wins_without_a_warning(tmp_path, monkeypatch):
+    is_cancelling, is_paid, is_answered = anyio.Event(), anyio.Event(), anyio.Event()
+
+    class SlowToCancel(Repository):
+        async def execute(self, stream_id, command, **options):
+            if not isinstance(command, CancelInvoice):
+                return await super().execute(stream_id, command, **options)
+            is_cancelling.set()
+            await is_paid.wait()
+            try:
+                return await super().execute(stream_id, command, **options)
+            finally:
+                is_answered.set()
+
+    monkeypatch.setattr("examples.shop.invoicing.Repository", SlowToCancel)
+    with anyio.fail_after(HUNG_SECONDS):
+        async with shop_in_process(tmp_path) as shop, serving_all(shop) as client:
+            order = await invoiced(client, shop)
+            await shop.time.let_pass(PAY_WITHIN)
+            await is_cancelling.wait()
+            await pay(client, order)
+            is_paid.set()
+            await is_answered.wait()
+            await shop.happened("shipping", order, ShipmentCreated)
+            await shop.happened("sales", order, ReservationClosed)
+            assert await shop.events_of("invoicing", order) == ["shop.invoice-created", "shop.invoice-paid"]
 
 
 async def test_a_customer_can_withdraw_an_order_until_it_is_paid(client, shop):

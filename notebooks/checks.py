@@ -129,6 +129,8 @@ async def resolution(resolve: Callable[..., Any], latest_events: int, stored_eve
             records = await ana.records().run_collect()
         expect(len(records) > before, "your function has written no event. Did you `await` the call of `resolve`?")
         expect(len(records) == before + 1, "your function must write only one event.")
+        written = records[-1].data.what
+        expect(written == "tea, price 12", f'your function has written "{written}", not "tea, price 12".')
         latest = ConcurrentVersions(records)
         expect(not latest.is_concurrent, f"these events are still concurrent: {[each.data.what for each in latest]}.")
         expect(latest_events == len(latest), "`latest_events` is wrong. Which events has no other event observed?")

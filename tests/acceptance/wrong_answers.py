@@ -42,11 +42,8 @@ MISTAKES: dict[str, list[list[Mistake]]] = {  # for each lesson, one list for ea
             Mistake("stored_events = 5", "stored_events = 1", "`stored_events` is wrong"),
             Mistake("latest_events = 1", "latest_events = 4", "`latest_events` is wrong"),
             Mistake("await latest.resolve", "latest.resolve", "has written no event"),
-            Mistake(
-                "latest = ConcurrentVersions(await ana.records().run_collect())",
-                "latest = ConcurrentVersions()",
-                "still concurrent",
-            ),
+            Mistake("tea, price 12", "something else", 'has written "something else"'),
+            Mistake("    records = ", '    return await ana.persist(Changed("tea, price 12"))  # ', "still concurrent"),
         ],
     ],
     "write_a_crdt": [

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from typing import Any
 
 import anyio
 import anyio.to_thread
@@ -13,6 +14,7 @@ from calliope import Journal, JournalBusyError, StorageError, UntypedEvent
 from calliope.stores.postgres.client import address
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.connection import AnsweringConnection
+from calliope.stores.postgres.reading import readers
 from crdts import VersionVector
 from tests.helpers.postgres import OwnServer, new_schema, own_server, url_of_schema
 from tests.helpers.waiting import until
@@ -109,7 +111,21 @@ async def test_a_server_that_only_reads_is_named_after_the_stated_time(url: str)
         assert await journal.event_stream("a", UntypedEvent).query().run_collect() == []
 
 
-async def test_readers_wait_for_a_server_that_is_restarted(running: OwnServer) -> None:
+@pytest.fixture
+def repeated_reads(monkeypatch: pytest.MonkeyPatch) -> list[BaseException]:
+    """The errors after which a reader has paused, and decided to try again."""
+    errors, may_repeat = list[BaseException](), readers.may_repeat
+
+    def decide_and_note(error: BaseException, *arguments: Any) -> bool:
+        if is_repeated := may_repeat(error, *arguments):
+            errors.append(error)
+        return is_repeated
+
+    monkeypatch.setattr(readers, "may_repeat", decide_and_note)
+    return errors
+
+
+async def test_readers_wait_for_a_server_that_is_restarted(running: OwnServer, repeated_reads: list) -> None:
     async with Journal.open(f"{url_of_schema(running.url, 'orders')}&timeout={PATIENCE_SECONDS:g}") as journal:
         stream = journal.event_stream("a", UntypedEvent)
         await stream.persist(happened(1))
@@ -122,13 +138,13 @@ async def test_readers_wait_for_a_server_that_is_restarted(running: OwnServer) -
         async with anyio.create_task_group() as tasks:
             for _ in range(9):
                 tasks.start_soon(read)
-            await anyio.sleep(0.2)
+            await until(lambda: len(repeated_reads) >= 9 or found)
             assert found == []
             await anyio.to_thread.run_sync(running.start)
         assert found == [happened(1)] * 9
 
 
-async def test_closing_a_journal_ends_the_waiting_of_its_readers(running: OwnServer) -> None:
+async def test_closing_a_journal_ends_the_waiting_of_its_readers(running: OwnServer, repeated_reads: list) -> None:
     async def read(journal: Journal) -> None:
         with pytest.raises(StorageError, match="cannot connect to"):
             await journal.event_stream("a", UntypedEvent).query().run_collect()
@@ -138,7 +154,7 @@ async def test_closing_a_journal_ends_the_waiting_of_its_readers(running: OwnSer
         async with anyio.create_task_group() as tasks, Journal.open(url) as journal:
             running.kill()
             tasks.start_soon(read, journal)
-            await anyio.sleep(0.1)
+            await until(lambda: repeated_reads)
     running.start()
 
 

@@ -294,7 +294,10 @@ def test_a_value_is_changed_by_the_update_function_and_nowhere_else():
             ask()
     assert kept[0].value == frozenset()
     assert repr(kept[0]) == "<ORSet: {}>"
-    assert kept[0] == kept[0]
+    other = ORSet("b")
+    assert kept[0] == other
+    other.add("x")
+    assert kept[0] != other
 
 
 def test_a_map_is_not_changed_from_within_its_own_update():

@@ -91,7 +91,7 @@ def test_counters_have_63_bits(counter):
 def test_it_prints_sorted_and_survives_pickling():
     assert repr(VersionVector({"b": 1, "a": 2})) == "VersionVector({'a': 2, 'b': 1})"
     assert pickle.loads(pickle.dumps(ONE)) == ONE
-    assert hash(ONE) == hash(ONE)
+    assert hash(ONE) == hash(VersionVector({"b": 1, "a": 2}))
 
 
 def test_dots_are_ordered_and_hashable():

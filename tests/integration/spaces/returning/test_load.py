@@ -8,6 +8,7 @@ import pytest
 from replication.core.forks.checksums import FACT_PREFIX
 from replication.core.stability import Stability
 from replication.engine import engine, write_queue
+from tests.helpers.insides import has_paused_gossip, is_all_stable, open_spaces_of
 from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in
 
@@ -37,7 +38,7 @@ async def test_both_ends_rest_when_they_agree_and_a_silence_begins_when_the_conn
     settings = replace(QUICK, suspect_after_seconds=10**4, dead_after_seconds=10**5)
 
     def rests(node):
-        return node._engine._ticks_at > node._engine._clock() + 3600 and node._core.stable == node._core.vector
+        return has_paused_gossip(node) and is_all_stable(node)
 
     async with hub_in(tmp_path, settings=settings) as hub:
         [secret] = await admitted(hub, "acme", "ana")
@@ -58,7 +59,7 @@ async def test_entries_queue_after_an_arrival_and_keep_their_space_awake(tmp_pat
         [secret] = await admitted(hub, "acme", "ana")
         async with device(hub, "acme", "ana", secret) as ana:
             await add(ana, "pump", replicas=2)
-            [space], queue = hub._spaces._open.values(), hub._spaces.writes
+            [space], queue = open_spaces_of(hub), hub._spaces.writes
             await until(lambda: not queue._admitted)
             queue._admitted.add("a writer whose turn does not end")
             await add(ana, "valve")
@@ -77,8 +78,8 @@ async def test_a_hub_rests_longer_than_its_device_and_still_counts_it_as_heard(t
         async with hub.space("acme") as space, device(hub, "acme", "ana", secret) as ana:
             ours, clock = space.node._engine, space.node._engine._clock
             await add(ana, "pump", replicas=2)
-            await until(lambda: ours._ticks_at > clock() + 3600 and space.node._core.stable == space.node.held)
-            assert ana._engine._ticks_at < clock() + 3600
+            await until(lambda: has_paused_gossip(space.node) and space.node._core.stable == space.node.held)
+            assert not has_paused_gossip(ana)
             monkeypatch.setattr(ours, "_clock", lambda: clock() + 60)
             assert ours.members()[1].age_seconds < 30
 

@@ -10,6 +10,7 @@ import pytest
 
 from replication.spaces import reception
 from replication.spaces import space as space_module
+from tests.helpers.insides import open_spaces_of
 from tests.helpers.waiting import until
 from tests.integration.spaces.customers import shows, write
 from tests.integration.spaces.hubs import add, admitted, device, hub_in, items
@@ -44,7 +45,7 @@ async def test_spaces_in_steady_use_stop_opening_while_devices_queue(tmp_path, m
         yield
 
     async def arrive(name):
-        await until(lambda: all(each.is_resting() for each in hub._spaces._open.values()))
+        await until(lambda: all(each.is_resting() for each in open_spaces_of(hub)))
         [secret] = await admitted(hub, name, "till")
         till = await stack.enter_async_context(device(hub, name, "till", secret))
         await until(lambda: openings[name])

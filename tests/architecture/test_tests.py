@@ -46,3 +46,13 @@ def test_a_shared_helper_is_defined_once(sources, name):
 def test_the_map_has_a_row_for_each_folder(sources):
     rows = re.findall(r"^\| `(\w+)/` \|", (TESTS / "README.md").read_text(encoding="utf-8"), re.M)
     assert sorted(rows) == sorted({file.split("/")[0] for file in sources if "/" in file})
+
+
+def test_the_map_names_the_tests_of_each_source_folder():
+    section = (TESTS / "README.md").read_text(encoding="utf-8").partition("## The tests of a source folder")[2]
+    rows = re.findall(r"^\| (`.*?) \| (.*) \|$", section.partition("\n## ")[0], re.M)
+    mapped = {ROOT / path for source, _ in rows for path in re.findall("`(.*?)`", source)}
+    named = {TESTS / path for _, tests in rows for path in re.findall("`(.*?)`", tests)}
+    folders = {file.parent for name in ("calliope", "replication") for file in ROOT.glob(f"{name}/*/__init__.py")}
+    assert folders - mapped == set()
+    assert [path for path in mapped | named if not path.exists()] == []

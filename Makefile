@@ -24,6 +24,7 @@ WITH_NEWEST_POSTGRES = folder=$$(mktemp -d) && trap 'rm -rf "$$folder"' EXIT && 
 	&& $(INSTALL_NEWEST) --prefix "$$folder/postgres" postgresql && export PATH="$$folder/postgres/bin:$$PATH" \
 	&& postgres --version
 PYTHON_VERSIONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml)
+OWN_VERSION = $(shell $(firstword $(wildcard $(BIN)/python) $(PYTHON)) -c 'import sys; print(*sys.version_info[:2], sep=".")')
 
 LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
@@ -121,9 +122,9 @@ newer: newer-tools  ## the tests of newer syntax, of PostgreSQL, and the long on
 	$(MAKE) $(NEWER) test-all ARGS="tests/unit/personal tests/unit/calliope/nats/test_address.py"
 	$(WITH_NEWEST_POSTGRES) && { $(MAKE) $(NEWER) postgres VARIANTS=selected; status=$$?; $(MAKE) $(NEWER) long && exit $$status; }
 
-pythons:  ## `make test` on each version of Python that pyproject.toml names
+pythons:  ## `make test` on each version of Python that pyproject.toml names, except that of $(VENV)
 	$(if $(MICROMAMBA),,$(error `make pythons` needs micromamba, which is not on the PATH))
-	$(MAKE) --keep-going $(PYTHON_VERSIONS:%=test-on-%)
+	$(MAKE) --keep-going $(addprefix test-on-,$(filter-out $(OWN_VERSION),$(PYTHON_VERSIONS)))
 
 test-on-%:
 	[ -x $(VENV)-python$*/bin/python ] || $(INSTALL_NEWEST) --prefix "$(CURDIR)/$(VENV)-python$*" python=$*

@@ -70,8 +70,9 @@ async def sessions(folder: Path, count: int) -> None:
     """Print the size of the journals while two servers create sessions that expire."""
 
     async def log_in(node: Node, key: str) -> None:
-        await node.replicator.update(key, LWWMap, lambda session: session.assign("user", key))
-        await node.replicator.expire(key, SESSION_SECONDS)
+        await node.replicator.update(
+            key, LWWMap, lambda session: session.assign("user", key), expires_after=SESSION_SECONDS
+        )
 
     async with (
         MemoryNetwork() as network,

@@ -92,12 +92,17 @@ async def key_crowd(bench, size):
     def once(key, number):
         return keys.update(key, GCounter, GCounter.increment, request_id=f"r{number}", timeout=LONG)
 
+    def visit(key):
+        return keys.update(key, GCounter, GCounter.increment, expires_after=DAY)
+
     await once("first", 0)
     await bench.crowd("update", counting(node, "k{}"), size)
     await bench.crowd("get", lambda number: keys.get(f"k{number}", GCounter), size)
     await bench.crowd("request ids", lambda number: once(f"k{number}", number), size)
     await bench.crowd("request ids, one key", lambda number: once("one", number), size)
     await bench.crowd("expire", lambda number: keys.expire(f"k{number}", DAY), size)
+    await bench.crowd("with a time", lambda number: visit(f"k{number}"), size)
+    await bench.crowd("with a time, one key", lambda _: visit("one"), size)
     await bench.crowd("delete", lambda number: keys.delete(f"k{number}"), size)
 
 

@@ -93,12 +93,18 @@ async def unsaved_keys(bench, size):
 
 async def expiry_times(bench, size):
     """`size` keys have their times in one register. So it is as large as among 256 times as many keys."""
+
+    def visit(key, **options):
+        return keys.update(key, GCounter, GCounter.increment, **options)
+
     keys = (node := await bench.enter(bench.node())).replicator
     candidates = map("session/{}".format, count())
     sessions = list(islice((key for key in candidates if register_of(key) == register_of("session/0")), size))
     await fill(lambda number: keys.expire(sessions[number], DAY), size)
     await rested(node)
     await bench.each("expire", lambda number: keys.expire(sessions[number % size], DAY))
+    await bench.each("update with a time", lambda number: visit(sessions[number % size], expires_after=DAY))
+    await bench.each("expiry", lambda number: keys.expiry(sessions[number % size]))
     await bench.enter(keys.mirror("session/", Copy()))
     await bench.each("expire beside a mirror", lambda number: keys.expire(sessions[number % size], DAY))
 

@@ -105,7 +105,7 @@ def plain(value: Any) -> Any:
 
 
 class NodeCommands:
-    """What a test can tell a node. `quorum` stands for `replicas=` and `timeout=`."""
+    """What a test can tell a node. `quorum` stands for `replicas=`, `timeout=` and the other options of a call."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

@@ -86,6 +86,31 @@ def test_a_time_of_expiry_that_the_other_release_has_renewed_or_cancelled_erases
     ledger.settle(berlin, lisbon)
 
 
+def test_an_old_member_honours_a_time_that_was_written_with_its_value(old, new, site):
+    berlin = site.node("berlin").start(old)
+    lisbon = site.node("lisbon", peers=[berlin]).start(new)
+    see({"berlin": "alive", "lisbon": "alive"}, berlin, lisbon)
+    for key in ("expires", "large", "once", "renewed", "deleted"):
+        element, request_id = "x" * 20_000 if key == "large" else "old", "r" if key == "once" else None
+        lisbon.do("update", key, "ORSet", "add", element, expires_after=HOUR, request_id=request_id, replicas=2)
+    lisbon.do("update", "renewed", "ORSet", "__len__", expires_after=24 * HOUR)
+    lisbon.do("delete", "deleted")
+    lisbon.do("update", "deleted", "ORSet", "add", "new", replicas=2)
+    assert sorted(berlin.do("keys")) == ["deleted", "expires", "large", "once", "renewed"]
+
+    lisbon.stop()
+    berlin.stop()
+    site.ahead_seconds = 2 * HOUR
+    berlin.start(old)
+    kept = {"deleted": ["new"], "renewed": ["old"]}
+    assert berlin.do("keys") == kept  # without the member that has set the times
+    lisbon.start(new)
+    see({"berlin": "alive", "lisbon": "alive"}, berlin, lisbon)
+    for replica, key in ((berlin, "expires"), (lisbon, "once")):
+        eventually(lambda replica=replica, key=key: replica.do("update", key, "ORSet", "add", "new", replicas=2))
+    assert berlin.do("keys") == lisbon.do("keys") == kept | {"expires": ["new"], "once": ["new"]}
+
+
 def test_a_newcomer_gets_a_snapshot_and_members_leave_and_are_removed(releases, site, ledger):
     one, other = releases
     berlin = site.node("berlin").start(one)

@@ -6,6 +6,7 @@ import shutil
 import socket
 import tempfile
 from contextlib import aclosing
+from datetime import UTC, datetime, timedelta
 from itertools import cycle
 
 import anyio
@@ -127,6 +128,29 @@ async def test_changes_have_the_results_that_they_have_on_a_node(workers):
     await workers[1].expire("map", 0)
     assert await workers[0].keys(after="m").run_collect() == ["set", "stock", "text"]
     assert await workers[0].find("map") is None
+
+
+async def test_a_worker_writes_a_value_with_its_time_and_reads_the_time(workers):
+    keys, hour, began = workers[1], timedelta(hours=1), datetime.now(UTC)
+    assert await keys.expiry("visits") is None
+    await keys.update("visits", GCounter, GCounter.increment, expires_after=hour, request_id="once")
+    time = await keys.expiry("visits")
+    assert began + hour - timedelta(seconds=1) <= time <= datetime.now(UTC) + hour + timedelta(seconds=1)
+    await keys.update("visits", GCounter, GCounter.increment, expires_after=5, request_id="once")
+    await keys.update("visits", GCounter, GCounter.increment)
+    with pytest.raises(ValueError, match="expires_after must be from 0"):
+        await keys.update("visits", GCounter, GCounter.increment, expires_after=-1)
+    with pytest.raises(ValueError, match="an amount must be"):
+        await keys.update("visits", GCounter, lambda count: count.increment(-1), expires_after=5)
+    assert ((await keys.get("visits", GCounter)).value, await workers[0].expiry("visits")) == (2, time)
+
+    with pytest.raises(QuorumTimeoutError):  # the key has no entries, so only its time needs the quorum
+        await keys.update("empty", GCounter, lambda _: None, expires_after=hour, replicas=2, timeout=0.01)
+    assert await keys.expiry("empty") is not None
+
+    await keys.expire("visits", 0)
+    await keys.update("visits", GCounter, lambda _: None, expires_after=hour)
+    assert await keys.find("visits") is None
 
 
 async def test_errors_are_those_of_a_node_and_change_nothing(workers):

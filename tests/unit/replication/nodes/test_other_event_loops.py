@@ -59,6 +59,7 @@ async def until_index_is_free(app):
 async def check_unchanged(app):
     assert (await app.keys.get("visits", GCounter, "majority")).value == 1
     assert (await app.keys.find("visits")).value == 1
+    assert await app.keys.expiry("visits") is None
     assert (await app.keys.wait_until("visits", lambda _: True)).value == 1
     assert len(await app.keys.updates("visits").take(1).run_collect()) == 1
     assert await app.tasks.get("first") == Task(1)
@@ -90,6 +91,7 @@ WRITES_AND_WAITS = {
     "update": lambda app: app.keys.update("visits", GCounter, GCounter.increment),
     "delete": lambda app: app.keys.delete("visits"),
     "expire": lambda app: app.keys.expire("visits", 0.001),
+    "renew": lambda app: app.keys.update("visits", GCounter, lambda _: None, expires_after=60),
     "quorum": lambda app: app.keys.get("visits", GCounter, replicas=2),
     "updates": lambda app: app.keys.updates("visits").run_collect(),
     "wait_until": lambda app: app.keys.wait_until("visits", lambda _: False),
@@ -136,6 +138,20 @@ def test_writes_that_change_nothing_work(app):
             assert await app.tasks.get("first") == Task(1)
 
     asyncio.run(asyncio.wait_for(change_nothing(), PATIENCE_SECONDS))
+
+
+def test_threads_write_values_with_times_through_a_bridge():
+    def visit(key):
+        bridge.call(node.replicator.update, key, GCounter, GCounter.increment, expires_after=3600)
+        return bridge.call(node.replicator.expiry, key)
+
+    with (
+        background_loop() as bridge,
+        bridge.entered(Node.open("memory://", replica_id="a")) as node,
+        ThreadPoolExecutor(4) as threads,
+    ):
+        assert None not in list(threads.map(visit, "abcdabcd"))
+        assert bridge.call(node.replicator.get, "a", GCounter).value == 2
 
 
 def test_a_collection_outlives_the_loop_that_declared_it(app):

@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 INCREMENT = {"type": "GCounter", "method": "increment", "arguments": [1]}
+NOW = 1_800_000_000
 
 
 @pytest.mark.slow
@@ -95,3 +96,25 @@ async def test_a_repetition_sets_the_time_that_an_interrupted_first_attempt_did_
 
 async def times_of(berlin, key):
     return (await berlin.node.replicator.get(register_of(key), LWWMap)).value
+
+
+@pytest.mark.parametrize("observes", [False, True])
+@pytest.mark.parametrize(("request_id", "provisional", "commits"), [(None, 30, 1), ("r", 60, 2)])
+async def test_the_first_commit_of_a_change_has_a_time_and_the_last_has_the_exact_one(
+    monkeypatch, observes, request_id, provisional, commits
+):
+    async def note_time_after(changes):
+        result = await append(changes)
+        left.append(round((await berlin.node.replicator.expiry("n")).timestamp() - NOW))
+        return result
+
+    async with api() as berlin:
+        store, left = berlin.node.journal.store, []
+        await berlin.post("/keys/n", **INCREMENT)
+        etag = (await berlin.client.get("/keys/n")).headers["ETag"] if observes else None
+        append = store.append_operations
+        monkeypatch.setattr(store, "append_operations", note_time_after)
+        monkeypatch.setattr(berlin.node.replicator.clocks, "_wall_clock", lambda: NOW * 1_000_000)
+        await berlin.post("/keys/n", **INCREMENT, observed=etag, request_id=request_id, expires_after=30)
+        assert (left[0], left[-1], len(left)) == (provisional, 30, commits)
+        monkeypatch.undo()

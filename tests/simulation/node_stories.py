@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import anyio
 import pytest
 
-from calliope import Journal
+from calliope import Journal, JournalClosedError
 from calliope.personal.key_file import KeyFile
 from calliope.personal.keyring import keyring_of
 from calliope.stores.memory import MemoryStore
@@ -95,17 +95,22 @@ class Machine:
         self.backups = [copy_of(store)]
         self.mark: tuple[str, int] | None = None
         self.node: Node | None = None
-        self.is_hub = False
+        self.is_hub = self.is_killed = False
 
     async def start(self) -> None:
         if self.node is None:
-            self.store = copy_of(self.store)
+            self.store, self.is_killed = copy_of(self.store), False
             await self._story.tasks.start(self._run)
 
     async def stop(self, *, cleanly: bool = False) -> None:
         if self.node is not None:
             self._leave.set() if cleanly else self._scope.cancel()
             await self._has_stopped.wait()
+
+    def kill(self) -> None:
+        """End the node at this moment: nothing more reaches its journal. `stop` waits for the end of its tasks."""
+        self.is_killed = self.store._closed = True
+        self._scope.cancel()
 
     async def _run(self, task_status) -> None:
         async def opened() -> MemoryStore:
@@ -117,9 +122,13 @@ class Machine:
         node = Node(journal, transport, replica_id=self.replica_id, peers=self.peers, settings=story.settings)
         node._is_hub = self.is_hub
         with anyio.CancelScope() as self._scope:
-            async with node as self.node:
-                task_status.started()
-                await self._leave.wait()
+            try:
+                async with node as self.node:
+                    task_status.started()
+                    await self._leave.wait()
+            except* JournalClosedError:
+                if not self.is_killed:  # a killed process would not have got this far
+                    raise
         story.refusals += node.refusals
         story.quarantined += node.replicator.quarantined
         self.node, self.mark = None, (self.store.log_id, self.store.vector[self.store.log_id])

@@ -8,7 +8,9 @@ import pytest
 
 from calliope.domain import Projection
 from calliope.domain.projections import erasing
+from calliope.domain.projections.erasures import report_places
 from calliope.domain.projections.erasures.reports import HEARTBEAT_PREFIX, database_reports, heartbeats
+from calliope.domain.reacting.workers import keep_renewed
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import give_up_view, remains_of, wait_until_forgotten
 from examples.demo.postgres_server import postgres_programs
@@ -51,9 +53,9 @@ async def workers(journal, url, count):
         yield
 
 
-def load_dump(source, target):
+def load_dump(source, target, before=b"CREATE TABLE shifts_the_oids ();\n"):
     programs = postgres_programs()
-    dump = b"CREATE TABLE shifts_the_oids ();\n" + subprocess.check_output([programs / "pg_dump", source.url])
+    dump = before + subprocess.check_output([programs / "pg_dump", source.url])
     subprocess.run([programs / "psql", target.url], input=dump, capture_output=True, check=True)
 
 
@@ -87,6 +89,57 @@ async def test_an_erasure_ends_after_the_heartbeats_of_killed_workers_have_expir
     await project(journal, east.url)
     assert await views_left(journal) == ["members"]
     await journal.snapshots.delete_snapshots(note)
+    assert await views_left(journal) == []
+
+
+@pytest.mark.parametrize("noticed_at", ["a heartbeat", "the stop"])
+async def test_an_erasure_waits_for_a_region_whose_worker_ran_while_its_copy_began(
+    journal, east, noticed_at, monkeypatch
+):
+    next_beat = anyio.Event()
+
+    async def renewed_on_demand(renew, leave, _seconds):
+        async def renew_and_wait():
+            nonlocal next_beat
+            await renew()
+            await next_beat.wait()
+            next_beat = anyio.Event()
+
+        await keep_renewed(renew_and_wait, leave, 0)
+
+    async def former_count():
+        return sum(each.is_former for each in (await database_reports(journal)).values())
+
+    async def none_is_former():
+        return not await former_count()
+
+    monkeypatch.setattr(report_places, "keep_renewed", renewed_on_demand)
+    async with AsyncExitStack() as stack:
+        west = stack.enter_context(own_server())
+        async with workers(journal, east.url, 1):
+            load_dump(east, west, before=b"")
+            await anyio.to_thread.run_sync(west.stop)
+            await anyio.to_thread.run_sync(west.start)  # after the last heartbeat of the east
+            await project(journal, west.url)
+            assert await former_count() == 1, "the dump was to give the table the same oid"
+            if noticed_at == "a heartbeat":
+                next_beat.set()
+                await until(none_is_former)
+        await journal.forget("17")
+        await project(journal, west.url)
+        assert await views_left(journal) == ["members"]
+
+
+async def test_a_worker_that_stops_before_it_has_noticed_the_upgrade_leaves_its_place_former(
+    journal, east, monkeypatch
+):
+    monkeypatch.setattr(erasing, "WORKER_RENEW_SECONDS", 3600)
+    async with workers(journal, east.url, 1):
+        await anyio.to_thread.run_sync(east.upgrade)
+        await project(journal, east.url)
+        await until_one_place_is_former(journal)
+    await journal.forget("17")
+    await project(journal, east.url)
     assert await views_left(journal) == []
 
 

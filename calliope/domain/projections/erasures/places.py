@@ -8,7 +8,9 @@ A *place* is the text of a tuple:
 The first two values can change while the view stays, as in a new container. A clone of a disk differs only in these.
 
 On PostgreSQL, the dialect is followed by the oid of the table of offsets, unless an earlier release wrote the place.
-`pg_upgrade` gives the server another identifier, but keeps that oid. A dump keeps neither.
+`pg_upgrade` gives the server another identifier, but keeps that oid. A dump gives the table a new oid, but on a fresh
+server that is often the same number. So equal oids do not prove an upgrade, and a worker that still finds the view in
+the old place corrects the guess (`report_places.py`).
 """
 
 import os

@@ -11,7 +11,7 @@ removal.
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 import anyio
@@ -24,6 +24,7 @@ from calliope.stores.versioned import replica_of
 from crdts import CrdtError, VersionVector
 from replication.errors import MalformedStateError
 from replication.keys.states.key_state import EMPTY_BYTES, KeyState
+from replication.keys.states.record import RECORDS
 from replication.keys.writes.commit_batch import CommitBatch
 from replication.keys.writes.updating import Updating
 
@@ -69,11 +70,18 @@ class Tidying:
         clock: measures the rounds.
         tidied: returns the version that all replicas hold.
         garbage_bytes: as in `Settings`.
+        member_logs: returns the log that each member probably writes; empty where it is not known.
     """
 
     def __init__(
-        self, updating: Updating, clock: Clock, tidied: Callable[[], VersionVector], garbage_bytes: int = 0
+        self,
+        updating: Updating,
+        clock: Clock,
+        tidied: Callable[[], VersionVector],
+        garbage_bytes: int = 0,
+        member_logs: Callable[[], Mapping[str, str]] | None = None,
     ) -> None:
+        self._member_logs = member_logs
         self._garbage_bytes = garbage_bytes
         self._updating = updating
         self._clock = clock
@@ -155,7 +163,16 @@ class Tidying:
         return state.byte_count > self._garbage_bytes and not state.is_tidy
 
     async def _write(self, key: str, versions: dict[str, VersionVector], _held: VersionVector) -> CommitBatch:
+        if key.startswith(RECORDS) and self._will_be_forgotten(await self._updating.state(key)):
+            versions = {}  # after a `tidy` of its texts or lists, the record would stay for ever
         return await self._updating.tidy(key, versions, self._garbage_bytes)
+
+    def _will_be_forgotten(self, state: KeyState) -> bool:
+        """Return whether a key is a deleted record, and none of the logs that wrote it is known to have ended."""
+        if self._member_logs is None or not state.is_purgeable:
+            return False
+        logs = self._member_logs()
+        return all(logs.get(replica_of(log_id)) in (log_id, "") for log_id in state.entries)
 
     def _turn(self, entries: VersionVector) -> int:
         """Return how many replicas come before this one: the other writers of the key, in the order of their ids."""

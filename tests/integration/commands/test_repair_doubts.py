@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
-from crdts import LWWMap, ORSet, PNCounter, Text
+from crdts import LWWMap, ORMap, ORSet, PNCounter, Text
 from replication import Node
 from replication.commands.repair import retries
 from replication.keys.names import REQUESTS
 from replication.keys.states import key_writers
 from replication.keys.writes.newest_times import ROLL_CALLS
+from tests.helpers.waiting import until
 from tests.integration.commands.repairs import (
     PATIENCE_SECONDS,
     WRITE,
@@ -59,6 +60,53 @@ async def test_with_a_compacted_kept_log_it_writes_only_what_is_certain():
         assert (await kept_value("cash"), await kept_value("stock")) == (123, {"milk", "salt"})
         assert saved("key")["stock"]["outcome"] == "partly written"
         assert '["milk"]: not removed' in saved("key")["stock"]["reasons"][0]
+
+
+@pytest.mark.parametrize("compacted", ["the deletion", "the forgetting too"])
+@pytest.mark.parametrize("is_losing_log_compacted", [False, True])
+async def test_the_text_of_a_purged_record_does_not_reach_a_new_record_with_its_id(compacted, is_losing_log_compacted):
+    key = "calliope:record:products/1"
+
+    async def write(node: Node, **texts: str) -> None:
+        def insert(record: ORMap) -> None:
+            for name, words in texts.items():
+                record.update(name, Text, lambda text, words=words: text.insert(0, words))
+
+        await node.replicator.update(key, ORMap, insert)
+
+    async def is_purged() -> bool:
+        await shop.replicator.checkpoint()
+        return not await store.states(prefix=key, limit=1)
+
+    def laptop(shop: Node) -> Node:
+        return Node.open("laptop.db", replica_id="laptop", mark_file="laptop.mark", peers=[shop.address])
+
+    async with server(mark_file="server.mark") as shop:
+        async with laptop(shop) as node:
+            await write(node, notes="Recalled.")
+            await node.sync(timeout=PATIENCE_SECONDS)
+        async with till(peers=[shop.address]) as node:
+            await node.sync(timeout=PATIENCE_SECONDS)
+        async with till(offline=True) as node:
+            await write(node, notes="Two are left. ")
+        await shop.remove("till")
+    async with server(mark_file="server.mark") as shop:
+        store: Any = shop.journal.store
+        await shop.replicator.delete(key)
+        deletion = store.log_tail.position
+        async with laptop(shop) as node:
+            await until(is_purged)
+            await node.sync(timeout=PATIENCE_SECONDS)
+            await store.forget_operations(through=deletion if compacted == "the deletion" else store.checkpoint)
+            await write(node, name="Juice")
+            await node.sync(timeout=PATIENCE_SECONDS)
+    if is_losing_log_compacted:
+        await compact("till/journal.db")
+
+    await calliope(f"repair {WRITE}")
+
+    assert "Recalled" not in str(await kept_value(key))
+    assert saved("key")[key]["value"] == {"notes": "Two are left. Recalled."}
 
 
 async def test_a_new_replica_that_got_a_snapshot_can_be_the_kept_journal():

@@ -8,10 +8,12 @@ import pytest
 
 from replication.engine.files.file import ids_in
 from replication.engine.files.references import named_by
+from replication.keys.states.record import RECORDS
 from replication.records import File, Records
 from tests.helpers.waiting import until
 from tests.integration.files.vans import Job, attached, content, server, stored, van
 from tests.integration.spaces.hubs import PATIENCE, QUICK, admitted, hub_in
+from tests.unit.replication.nodes.operation.clusters import stored_keys
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -29,6 +31,30 @@ async def test_removed_replaced_and_never_attached_files_go(tmp_path):
         await node.sync()
     async with server(tmp_path, "north", settings=HASTY) as (north, _), van(tmp_path, "van", north, settings=HASTY):
         await until(lambda: stored(tmp_path) == {kept.id, cover.id})
+
+
+async def test_a_purged_record_frees_its_files_and_a_new_record_with_its_id_keeps_its_own(tmp_path):
+    async def is_purged() -> bool:
+        return [await stored_keys(each, RECORDS) for each in (north, node)] == [[], []]
+
+    async with (
+        server(tmp_path, "north", settings=HASTY) as (north, norths),
+        van(tmp_path, "van", north, settings=HASTY) as (node, jobs),
+    ):
+        await attached(node, jobs, "a", content(1))
+        await node.sync()
+        async with norths.edit("a") as job:
+            job.photos.append(await north.files.add(content(2)))
+        await node.sync()
+        await jobs.delete("a")
+        await until(is_purged)
+        await until(lambda: not stored(tmp_path))
+
+        photo = await attached(node, jobs, "a", content(1))
+        await node.files.add(content(3))  # once this one has gone, the other one was examined too
+        await node.sync()
+        await until(lambda: stored(tmp_path) == {photo.id})
+        assert await norths.get("a") == Job([photo])
 
 
 async def test_a_quiet_space_opens_to_collect_and_waits_for_an_offline_undo(tmp_path):

@@ -148,6 +148,16 @@ class NodeCommands:
         )
         return token.log_id
 
+    async def edit_text(self, key: str, words: str) -> None:
+        """Replace the first character of a text in a map, as an edit of a record does."""
+
+        def edit(text: Any) -> None:
+            if len(text):
+                text.delete(0)
+            text.insert(len(text), words)
+
+        await self._keys.update(key, crdts.ORMap, lambda record: record.update("notes", crdts.Text, edit))
+
     async def set_document(self, key: str, document: Any, **options: Any) -> None:
         await self._keys.update(key, crdts.Json, lambda value: value.set(document, **options))
 

@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 from random import Random
 
+from calliope.stores.memory import MemoryStore
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
 from replication.core.forks.checksums import Checksums
@@ -12,6 +13,7 @@ from replication.core.identity.own_log import OwnLog
 from replication.core.members.recalled import Held, decode_held
 from replication.core.stability import HELD
 from replication.keys.log_stretches import STRETCHES, LogStretches
+from replication.keys.search_cursor import SEARCH_CURSOR, SearchCursor
 from replication.restarts import restores
 
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "replica-facts-1.json"
@@ -30,6 +32,12 @@ def test_an_attempt_to_change_the_lock_file(monkeypatch):
     fact = SAMPLE.with_name("lock-attempt-1.txt").read_bytes().strip()
     monkeypatch.setattr(restores, "_changed", lambda seconds: b"%d000000000" % (1798363800 + seconds))
     assert [restores.fits_lock(fact, seconds) for seconds in (0, 30, 61, 90)] == [True, False, True, False]
+
+
+def test_where_the_search_for_deleted_keys_continues():
+    cursor = SearchCursor(MemoryStore())
+    cursor.recall(FACTS[SEARCH_CURSOR])
+    assert cursor.after == "café/7"
 
 
 def test_what_the_members_hold():

@@ -52,7 +52,12 @@ def server() -> Iterator[str]:
 
 @contextmanager
 def own_server(
-    *, users: Mapping[str, str] | None = None, jetstream: str | None = "", more: str = "", name: str = "server"
+    *,
+    users: Mapping[str, str] | None = None,
+    jetstream: str | None = "",
+    more: str = "",
+    name: str = "server",
+    account_bytes: int = 0,
 ) -> Iterator["OwnServer"]:
     """Yield a new server that the test may disrupt.
 
@@ -61,18 +66,21 @@ def own_server(
         jetstream: more lines of its configuration, as in `max_file_store: 1MB`; None: it has no JetStream.
         more: further lines of the server's configuration.
         name: its name, which must differ from those of the servers that it connects to.
+        account_bytes: the `max_payload` of an account that all clients use; 0: there is no such account.
     """
 
     def prepare(folder: Path) -> list[OwnServer]:
         port, monitoring = _ports(2)
-        return [OwnServer(folder / name, port, monitoring, users or {}, _jetstream(folder / name, jetstream) + more)]
+        server = OwnServer(folder / name, port, monitoring, users or {}, _jetstream(folder / name, jetstream) + more)
+        server.limit_account(account_bytes)
+        return [server]
 
     with _running(prepare) as (running,):
         yield running
 
 
 @contextmanager
-def own_cluster(size: int = 3, *, may_be_cut: bool = False) -> Iterator["OwnCluster"]:
+def own_cluster(size: int = 3, *, may_be_cut: bool = False, account_bytes: int = 0) -> Iterator["OwnCluster"]:
     """Yield a new cluster of servers that has elected a leader. With `may_be_cut`, its routes pass through proxies."""
     proxies: list[Switchboard] = []
 
@@ -82,7 +90,7 @@ def own_cluster(size: int = 3, *, may_be_cut: bool = False) -> Iterator["OwnClus
         for proxy, route in zip(proxies, routes, strict=False):
             proxy.target = route
         dialled = [proxy.address for proxy in proxies] or routes
-        return [
+        servers = [
             OwnServer(
                 folder / f"server-{number}",
                 ports[number],
@@ -92,6 +100,9 @@ def own_cluster(size: int = 3, *, may_be_cut: bool = False) -> Iterator["OwnClus
             )
             for number in range(size)
         ]
+        for server in servers:
+            server.limit_account(account_bytes)
+        return servers
 
     with ExitStack() as stack:
         proxies += [stack.enter_context(switchboard("127.0.0.1:0")) for _ in range(size if may_be_cut else 0)]
@@ -144,6 +155,13 @@ class OwnServer:
             f"server_name: {self.name}\nlisten: {self.address}\nhttp: 127.0.0.1:{monitoring}\n{lines}\n"
             + (f"authorization {{users: [\n{people}]}}\n" if people else "")
         )
+
+    def limit_account(self, max_payload: int) -> None:
+        """From the next start on, put all clients into an account with this limit. 0 changes nothing."""
+        if max_payload:
+            others = self._configuration.read_text().partition("no_auth_user")[0]
+            account = f"jetstream: enabled, users: [{{user: ada, password: x}}], limits {{max_payload: {max_payload}}}"
+            self._configuration.write_text(f"{others}no_auth_user: ada\naccounts {{ shop {{ {account} }} }}\n")
 
     def start(self) -> None:
         """Start the server with its existing data, and wait until it answers."""

@@ -18,6 +18,8 @@ writers of different streams never wait for one another. Positions grow, with ga
 messages.
 """
 
+from collections.abc import Iterable
+from itertools import islice
 from zlib import crc32
 
 import msgspec
@@ -25,14 +27,14 @@ import msgspec
 from calliope.errors import CorruptRecordError
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import NO_ATTRIBUTES, StoredRecord, StoredType, encode_attributes
-from calliope.stores.rows.event_rows import KnownType, Row, RowReader, RowReaders, rows_of
+from calliope.stores.rows.event_rows import KnownType, NewRow, Row, RowReader, RowReaders, row_of, rows_of
 from calliope.stores.rows.placing import placed
 
 MESSAGE_EVENTS_MAX = 4_096
 """The maximum number of events in one message."""
 
 MESSAGE_BYTES_MAX = 960 * 1024
-"""The maximum size of a message with several rows; a single row always fits into a message of 1 MiB."""
+"""The maximum size of the rows in a message with several rows. Only a row with a long version can be larger."""
 
 FORM = 1
 
@@ -43,7 +45,13 @@ WRITING_BYTES = 12
 _NOTED, _COPIED = b"n", b"c"
 
 _ROW_OVERHEAD_BYTES = 40
-"""More than msgpack adds to a row."""
+"""More than msgpack adds to a row, without a list of type indexes."""
+
+_BODY_OVERHEAD_BYTES = 48
+"""More than a message needs beside its stream id, its types and its rows."""
+
+_TYPE_OVERHEAD_BYTES = 16
+"""More than a type needs beside its name."""
 
 
 class MessageRow(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unknown_fields=True):
@@ -104,6 +112,26 @@ def sequence_of(position: int) -> int:
     return position // MESSAGE_EVENTS_MAX
 
 
+def size_with_one_event(request: AppendRequest) -> int:
+    """Return a size that no message with one event of a request exceeds, if the first has the largest attributes."""
+    event = max([len(each.payload) + len(each.type.name.encode()) for each in request.events])
+    shared = len(request.stream_id.encode()) + len(encode_attributes(request.events[0].attributes))
+    return event + shared + _BODY_OVERHEAD_BYTES + _TYPE_OVERHEAD_BYTES + _ROW_OVERHEAD_BYTES
+
+
+def _message_rows(of_request: Iterable[NewRow]) -> list[MessageRow]:
+    rows: list[MessageRow] = []
+    for _stream, _position, _number, count, kind, timestamp, attributes, payloads, _checksum in of_request:
+        type_indexes = kind if isinstance(kind, int) else _decode_numbers(kind)
+        rows.append(MessageRow(count, type_indexes, timestamp, attributes, payloads, continues=bool(rows)))
+    return rows
+
+
+def _size_of(row: MessageRow) -> int:
+    indexes = 0 if isinstance(row.type_indexes, int) else 3 * row.event_count
+    return len(row.attributes) + len(row.payloads) + indexes + _ROW_OVERHEAD_BYTES
+
+
 class Composition:
     """Builds messages for one stream: one for many small requests, or several for one large request.
 
@@ -111,6 +139,7 @@ class Composition:
         stream_id: the stream.
         version: the sequence number of its last event.
         writing: identifies the messages.
+        bytes_max: the size that only a message with a single event may exceed.
 
     Attributes:
         version: the sequence number of the last added event.
@@ -118,8 +147,9 @@ class Composition:
         requests: the added requests.
     """
 
-    def __init__(self, stream_id: str, version: int, writing: bytes) -> None:
+    def __init__(self, stream_id: str, version: int, writing: bytes, bytes_max: int = 1024 * 1024) -> None:
         self._stream_id = stream_id
+        self._room = bytes_max - _BODY_OVERHEAD_BYTES - len(stream_id.encode())  # for rows; each new type takes some
         self._first = version + 1
         self._types: dict[StoredType, int] = {}
         self._messages: list[list[MessageRow]] = [[]]
@@ -130,14 +160,16 @@ class Composition:
 
     def add(self, request: AppendRequest) -> bool:
         """Add a request if it fits, and return whether it did. The first request always fits, whatever its size."""
+        type_count, room = len(self._types), self._room
         rows = self._rows(request)
-        size = sum([len(row.attributes) + len(row.payloads) + _ROW_OVERHEAD_BYTES for row in rows])
-        if self.requests and not self._has_room(len(request.events), size):
-            return False
+        size = sum(map(_size_of, rows))
         if self._has_room(len(request.events), size):
             self._messages[-1] += rows
             self._event_count += len(request.events)
             self._byte_count += size
+        elif self.requests:  # the types of this request must not enlarge the message
+            self._types, self._room = dict(islice(self._types.items(), type_count)), room
+            return False
         else:
             self._spread(rows)
         self.version += len(request.events)
@@ -195,10 +227,11 @@ class Composition:
         return _NOTED if ids else b""
 
     def _has_room(self, event_count: int, byte_count: int) -> bool:
-        return (
-            self.is_one_message
-            and self._event_count + event_count <= MESSAGE_EVENTS_MAX
-            and self._byte_count + byte_count <= MESSAGE_BYTES_MAX
+        return self.is_one_message and self._last_has_room(event_count, byte_count)
+
+    def _last_has_room(self, event_count: int, byte_count: int) -> bool:
+        return self._event_count + event_count <= MESSAGE_EVENTS_MAX and self._byte_count + byte_count <= min(
+            MESSAGE_BYTES_MAX, self._room
         )
 
     def _rows(self, request: AppendRequest) -> list[MessageRow]:
@@ -207,28 +240,29 @@ class Composition:
             attributes = b"" if event.attributes is NO_ATTRIBUTES else encode_attributes(event.attributes)
             type_index, _ = self._known(event.type)
             return [MessageRow(1, type_index, request.timestamp, attributes, event.payload, continues=False)]
-        rows: list[MessageRow] = []
-        for row, _tags in rows_of(placed(request, 0, 0), 0, self._known):
-            _stream, _position, _number, count, kind, timestamp, attributes, payloads, _checksum = row
-            type_indexes = kind if isinstance(kind, int) else _decode_numbers(kind)
-            rows.append(MessageRow(count, type_indexes, timestamp, attributes, payloads, continues=bool(rows)))
+        records = placed(request, 0, 0)
+        rows = _message_rows(row for row, _tags in rows_of(records, 0, self._known))
+        if max(map(_size_of, rows)) > self._room:  # a small account has no room for a full row of several events
+            return _message_rows(row_of(record, 0, self._known(record.type)) for record in records)
         return rows
 
     def _known(self, stored_type: StoredType) -> KnownType:
         """Return the index of a type in the message. The seed is 0, because only the message has a checksum."""
-        return self._types.setdefault(stored_type, len(self._types)), 0
+        index = self._types.get(stored_type)
+        if index is None:
+            index = self._types[stored_type] = len(self._types)
+            self._room -= len(stored_type.name.encode()) + _TYPE_OVERHEAD_BYTES
+        return index, 0
 
     def _spread(self, rows: list[MessageRow]) -> None:
-        event_count = byte_count = 0
         for row in rows:
-            size = len(row.attributes) + len(row.payloads) + _ROW_OVERHEAD_BYTES
-            is_too_large = event_count and byte_count + size > MESSAGE_BYTES_MAX  # a row always fits on its own
-            if is_too_large or event_count + row.event_count > MESSAGE_EVENTS_MAX:
+            size = _size_of(row)
+            if self._event_count and not self._last_has_room(row.event_count, size):  # a row is never divided
                 self._messages.append([])
-                event_count = byte_count = 0
+                self._event_count = self._byte_count = 0
             self._messages[-1].append(row)
-            event_count += row.event_count
-            byte_count += size
+            self._event_count += row.event_count
+            self._byte_count += size
 
 
 class Message:

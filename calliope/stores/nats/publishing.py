@@ -82,7 +82,7 @@ class Publisher:
             check: may prevent each attempt with its error. An earlier attempt may have been stored.
 
         Raises:
-            StorageFullError, StorageError: the server rejected the messages; nothing was written.
+            StorageFullError, StorageError: the server rejected the messages, or one is too large; nothing was written.
             NoAnswerError: no server answered. If the messages were sent, the outcome is unknown.
         """
         first = {} if expected is None else {EXPECTED_LAST: str(expected)}
@@ -172,7 +172,7 @@ def _with_headers(messages: Sequence[tuple[str, bytes, dict[str, str]]]) -> list
 
 
 class Window:
-    """Limits how much is on its way. Requests that do not fit wait in order."""
+    """Limits how much is on its way. A request waits until it fits, so a smaller one can overtake it."""
 
     def __init__(self) -> None:
         self._count = self._bytes = 0

@@ -25,6 +25,9 @@ from calliope.stores.rows.snapshot_rows import snapshot_checksum
 PART_BYTES = 512 * 1024
 """The maximum number of payload bytes in one message."""
 
+_FIELDS_BYTES = 96
+"""More than a snapshot's message needs beside its id, the name of its type, and its payload."""
+
 PARTS_TOGETHER_MAX = 8
 """The maximum number of parts that are written or read at the same time."""
 
@@ -81,9 +84,8 @@ class NatsSnapshots:
         """Save a snapshot; see `EventStore.save_snapshot`."""
         before = await self._kept(snapshot.snapshot_id, snapshot.sequence_number)
         payload, save = snapshot.payload or b"", secrets.token_hex(8)
-        parts = [payload[start : start + PART_BYTES] for start in range(0, len(payload), PART_BYTES)]
-        if len(parts) > 1:
-            await self._save_parts(snapshot, save, parts)
+        parts = self._divided(snapshot)
+        await self._save_parts(snapshot, save, parts)
         stored = _Snapshot(
             snapshot.snapshot_id,
             snapshot.sequence_number,
@@ -91,8 +93,8 @@ class NatsSnapshots:
             snapshot.timestamp,
             snapshot_checksum(snapshot),
             save,
-            len(parts) if len(parts) > 1 else 0,
-            b"" if len(parts) > 1 else payload,
+            len(parts),
+            b"" if parts else payload,
         )
         await self._publish(self._subject(snapshot.snapshot_id, snapshot.sequence_number), _encode(stored), check)
         if before is not None and before.stored is not None and before.stored.parts:
@@ -124,6 +126,15 @@ class NatsSnapshots:
             await self._purge(self._subject(snapshot_id, number))
             await self._purge(self._subject(snapshot_id, number, "c.>"))
         return len(superfluous)
+
+    def _divided(self, snapshot: StoredSnapshot) -> list[bytes]:
+        """Return the parts of a snapshot's payload; none if it fits into the snapshot's own message."""
+        payload, room = snapshot.payload or b"", self._connection.bytes_max
+        fields = len(snapshot.snapshot_id.encode()) + len(snapshot.type.name.encode()) + _FIELDS_BYTES
+        if len(payload) <= min(PART_BYTES, room - fields):
+            return []
+        size = min(PART_BYTES, room)
+        return [payload[start : start + size] for start in range(0, len(payload), size)]
 
     def _subject(self, snapshot_id: str, number: int, rest: str = "m") -> str:
         return self._subjects.of_snapshot(snapshot_id, number, rest)

@@ -12,7 +12,8 @@
     calliope.NAME.n.k.<CRDT key>                                  the state of a CRDT key
     calliope.NAME.n.p.<digest>.<commit>.<part>                    a part of a large state
     calliope.NAME.n.d                                             the last commit that deleted a state
-    calliope.NAME.n.f.<name>                                      a small named fact about the replica or its peers
+    calliope.NAME.n.f.<name>                                      a named fact about the replica or its peers
+    calliope.NAME.n.q.<digest>.<commit>.<part>                    a part of a large fact
     calliope.NAME.n.r.<stream id>                                 how many events a stream lost: see `starts.py`
     calliope.NAME.n.r.<stream id>.++                              the same for a replicated stream
     calliope.NAME.n.g.<level>.<number>                            which messages were removed: see `gaps.py`
@@ -125,7 +126,7 @@ class NatsSubjects:
         states: the subjects of the states of CRDT keys, by key.
         state_parts: the filter for all parts of large states.
         deletion: the subject of the note on the last commit that deleted a state.
-        facts: the subjects of small facts, by name.
+        facts: the subjects of facts, by name.
         starts: the subjects of the notes on removed first events, by stream id.
         summaries: the filter for all summaries of blocks.
         lease: the subject of the note about the node that holds the journal.
@@ -198,6 +199,14 @@ class NatsSubjects:
     def of_state_part(self, key: str, commit: int, part: int | None) -> str:
         """Return the subject of a part of a large state, or a filter for all parts that one commit wrote."""
         return f"{self._notes}p.{_digest(key)}.{commit}.{'*' if part is None else part}"
+
+    def of_fact_part(self, name: str, commit: int, part: int) -> str:
+        """Return the subject of a part of a large fact."""
+        return f"{self._notes}q.{_digest(name)}.{commit}.{part}"
+
+    def of_fact_parts(self, name: str) -> str:
+        """Return a filter for the parts that any commit wrote for a fact."""
+        return f"{self._notes}q.{_digest(name)}.>"
 
     def state_parts_among(self, subjects: Iterable[str], keys: Iterable[str], *, through: int) -> set[str]:
         """Return filters for those subjects of parts that belong to some keys and to the commits up to a number."""

@@ -27,7 +27,7 @@ from calliope.errors import CalliopeError, JournalBusyError, StorageError
 from calliope.runtime.setbacks import SetbackError
 from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims, StaleEndError
-from calliope.stores.nats.client.errors import NoAnswerError, translated
+from calliope.stores.nats.client.errors import MessageTooLargeError, NoAnswerError, after_sending, translated
 from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.message import WRITING_BYTES, Composition
@@ -143,7 +143,7 @@ class NatsWriter:
             )
             for request, end, records in zip(requests, ends, written, strict=True):
                 if records is None:
-                    composition = Composition(request.stream_id, end.version, self.new_writing())
+                    composition = self.new_composition(request.stream_id, end.version)
                     composition.add(request)
                     lacking.append((self.subjects.streams.of(request.stream_id), composition, end.sequence))
             if not lacking:
@@ -173,9 +173,10 @@ class NatsWriter:
         replicated = await self.log.last(self.subjects.of_stream(stream_id, "replicated"))
         return End(0, 0) if replicated is None else End(0, replicated.checked().body.last, "replicated")
 
-    def new_writing(self) -> bytes:
-        """Return bytes that identify a message among all messages."""
-        return self._prefix + next(self._writings).to_bytes(WRITING_BYTES - WRITER_BYTES, "big")
+    def new_composition(self, stream_id: str, version: int) -> Composition:
+        """Return an empty composition, with bytes that identify it among all messages."""
+        writing = self._prefix + next(self._writings).to_bytes(WRITING_BYTES - WRITER_BYTES, "big")
+        return Composition(stream_id, version, writing, self.publisher.connection.bytes_max)
 
     def write_soon(self, lane: "_StreamLane") -> None:
         """At the end of the loop's turn, write what a lane has, together with other lanes."""
@@ -250,6 +251,8 @@ class _StreamLane:
         if not chosen or not composition.is_one_message:
             return None
         (message,) = composition.messages()
+        if len(message) > self._writer.publisher.connection.bytes_max:
+            return None  # only the other path checks the exact size
         self._arrived = others
         self._tried = _Tried(composition, chosen)
         return self._subject, message, end.sequence, self._acknowledged
@@ -345,8 +348,9 @@ class _StreamLane:
             self._end = None
             if was_sent and isinstance(error, NoAnswerError):  # it knows nothing of the attempt on the fast path
                 error.was_sent = True
+            failure = after_sending(error) if was_sent and isinstance(error, MessageTooLargeError) else error
             for pending in chosen:
-                self._fail(pending, error)
+                self._fail(pending, failure)
             return others
         if sequence is None:
             self._end = None
@@ -358,7 +362,7 @@ class _StreamLane:
 
     def _composed(self, left: list[Pending], end: End) -> tuple[Composition, list[Pending], list[Pending]]:
         """Build a message from requests; return it with the requests in it and the others."""
-        composition = Composition(self._stream_id, end.version, self._writer.new_writing())
+        composition = self._writer.new_composition(self._stream_id, end.version)
         chosen: list[Pending] = []
         others: list[Pending] = []
         named: set[str | None] = set()
@@ -368,7 +372,7 @@ class _StreamLane:
             may_follow = request.kind == end.kind == "plain" and request.expected_version in (None, composition.version)
             may_follow = may_follow and pending.setbacks in (None, self._setbacks)
             if request.starts_after and may_follow and not composition.version:
-                composition = Composition(self._stream_id, request.starts_after, composition.writing)
+                composition = self._writer.new_composition(self._stream_id, request.starts_after)
             if full or not may_follow or request.event_id in named:
                 others.append(pending)
             elif not composition.add(request):

@@ -22,7 +22,7 @@ async def write(url: str) -> None:
 
 
 if __name__ == "__main__":
-    notes.ENVELOPE_BYTES = 1024 * 1024 - 3 * 1024  # so that three writers need notes of their own
+    notes.NOTE_BYTES_MAX = 3 * 1024  # so that three writers need notes of their own
     with TemporaryDirectory() as files, TemporaryDirectory() as name:
         folder = Path(name)
         asyncio.run(write(f"{files}/journal.db"))

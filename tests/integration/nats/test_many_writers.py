@@ -93,12 +93,12 @@ async def test_an_event_that_does_not_fit_beside_its_version_is_refused(url):
 
 
 async def test_a_writer_that_does_not_fit_into_the_list_is_refused(url):
-    names = [f"{number:04}".ljust(255, "x") for number in range(3640)]
+    names = [f"{number:04}".ljust(255, "x") for number in range(3652)]
     entries = [log_entry("rome~1", number, "events", [events(writer=name)]) for number, name in enumerate(names, 1)]
     async with Journal.open(url) as journal:
         await journal.store.receive(entries[:-1])
-        with pytest.raises(StorageError, match=r"list of 3640 writers in stream 's' .* nothing was written"):
+        with pytest.raises(StorageError, match=r"list of 3652 writers in stream 's' .* nothing was written"):
             await journal.store.receive(entries[-1:])
         await journal.store.receive([log_entry("oslo~1", 1, "events", [events("s", 2, writer=names[0])])])
     async with Journal.open(url) as journal:
-        assert sum((await journal.store.stream_version("s")).values()) == 3640
+        assert sum((await journal.store.stream_version("s")).values()) == 3652

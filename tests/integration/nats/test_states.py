@@ -29,6 +29,7 @@ SMALL, LARGE, ABSENT = 10, 1_500, None
 @pytest.fixture(autouse=True)
 def _small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_writer, "PART_BYTES", PART_BYTES)
+    monkeypatch.setattr("calliope.stores.nats.replica.parts.PART_BYTES", PART_BYTES)
 
 
 @pytest.fixture

@@ -61,6 +61,24 @@ class NoAnswerError(Exception):
         super().__init__(reason)
 
 
+class MessageTooLargeError(StorageError):
+    """A message would exceed the `max_payload` of the server, the account or the user, so it was not sent."""
+
+
+def too_large(what: str, size: int, max_payload: int, shown: str, *, otherwise: str = "") -> MessageTooLargeError:
+    """Return the error for `what`, which needs a message of `size` bytes. `otherwise` is a second remedy."""
+    return MessageTooLargeError(
+        f"{what} needs {size} bytes, but {shown} accepts only {max_payload} bytes in one message (max_payload);"
+        " nothing was written. Raise the max_payload of the server, and that of the account and the user if they"
+        f" have one{otherwise and f', or {otherwise}'}"
+    )
+
+
+def after_sending(error: MessageTooLargeError) -> NoAnswerError:
+    """Return the error for a message that was sent before the limit was lowered, and so may be stored."""
+    return NoAnswerError(f"max_payload was lowered meanwhile: {str(error).partition('; nothing')[0]}", was_sent=True)
+
+
 def refusal(error: ServerError, shown: str, *, doing: str) -> CalliopeError:
     """Return the error to raise when a server rejected a request. Nothing was written."""
     described = f"{shown}: {error}"

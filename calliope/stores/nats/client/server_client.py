@@ -16,11 +16,13 @@ class ServerClient(Client):
 
     Attributes:
         traffic: what moves on this connection.
+        allowed_bytes: the `max_payload` of this user. It can be below the server's, and arrives just after the login.
     """
 
     def __init__(self, *, needs_tls: bool) -> None:
         super().__init__()
         self.traffic = Traffic(self)
+        self.allowed_bytes: int = self.max_payload
         self._needs_tls = needs_tls
 
     def _connect_command(self) -> bytes:
@@ -35,6 +37,10 @@ class ServerClient(Client):
                 " turn on TLS at the server, and install nats-py 2.17 or newer"
             )
         return super()._connect_command()
+
+    async def _process_info(self, info: dict[str, Any], *args: Any, **options: Any) -> None:
+        self.allowed_bytes = info.get("max_payload", self.allowed_bytes)  # nats-py keeps that of the first greeting
+        await super()._process_info(info, *args, **options)
 
     async def _close(self, *args: Any, **options: Any) -> None:
         # nats-py would send these first. On a broken connection that fails, and it then neither ends its tasks nor

@@ -35,6 +35,9 @@ FORM = 1
 PART_BYTES = 960 * 1024
 """The maximum number of bytes of a commit in one message."""
 
+_PART_OVERHEAD_BYTES = 32
+"""More than a message needs beside its part of the commit."""
+
 VersionChange = tuple[str, str, int, bytes, bytes]
 """A stream, a writer, the counter of its last event, its token, and the encoded version it had observed."""
 
@@ -138,12 +141,12 @@ _decode_part = msgspec.msgpack.Decoder(Part).decode
 _decode_commit = msgspec.msgpack.Decoder(Commit).decode
 
 
-def messages_of(commit: Commit) -> list[bytes]:
-    """Return the messages for a commit."""
-    data = _encode(commit)
-    starts = range(0, len(data), PART_BYTES)
+def messages_of(commit: Commit, bytes_max: int = 1024 * 1024) -> list[bytes]:
+    """Return the messages for a commit. None is larger than `bytes_max`."""
+    data, size = _encode(commit), min(PART_BYTES, bytes_max - _PART_OVERHEAD_BYTES)
+    starts = range(0, len(data), size)
     bodies = [
-        _encode(Part(FORM, commit.number, part, len(starts), data[start : start + PART_BYTES]))
+        _encode(Part(FORM, commit.number, part, len(starts), data[start : start + size]))
         for part, start in enumerate(starts)
     ]
     return [crc32(body).to_bytes(CHECKSUM_BYTES, "little") + body for body in bodies]

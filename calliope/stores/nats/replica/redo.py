@@ -6,7 +6,8 @@ writes the next commit, or shows the entries to readers, it completes the last o
 may happen twice without harm:
 
 * The commit numbers the events. If a stream's last event already has their number, the stream contains them; and the
-  server stores a message only after the message that its writer had read.
+  server stores a message only after the message that its writer had read. Processes with different limits for messages
+  divide the events differently, so a stream may also contain only the first events of a message.
 * A note contains the number of its commit, and replaces only notes of earlier commits. A deleted state has no note;
   `state_writer.py` says why it does not come back.
 
@@ -17,6 +18,7 @@ new events or leave a gap, so a writer compares the numbers before it stores a c
 finds effects missing, it completes all commits after the mark, which the server has lost together with them.
 """
 
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
@@ -81,6 +83,13 @@ class _Addition:
         """The sequence number of its last event."""
         return self.composition.version
 
+    def after(self, number: int) -> "_Addition":
+        """Return a message with only the events after a sequence number."""
+        composition = Composition(self.stream_id, number, b"", sys.maxsize)  # fewer events need no more room
+        for request in self.composition.requests[number + 1 - self.first :]:
+            composition.add(request)
+        return _addition(self.stream_id, composition, number + 1)
+
 
 class Redo:
     """Completes commits. Used in the store's thread, by one task at a time.
@@ -123,7 +132,8 @@ class Redo:
             self._ends.clear()
         changes = _changes_of(commit)
         received = any(entry.log_id != commit.fields.log_id for entry in commit.entries)
-        additions = list(_additions(changes, dict(commit.first_numbers), in_order=received))
+        bytes_max = self._publisher.connection.bytes_max
+        additions = list(_additions(changes, dict(commit.first_numbers), bytes_max, in_order=received))
         records = await self._add(additions, in_order=received)
         await self._note(commit, changes, versions, is_repeated=not records)
         return records
@@ -229,10 +239,10 @@ class Redo:
             number = numbers[addition.stream_id]
             if addition.last <= number:
                 continue
-            if addition.first != number + 1:
+            if addition.first > number + 1:
                 raise self._misnumbered(addition.stream_id, addition.first)
             numbers[addition.stream_id] = addition.last
-            left.append(addition)
+            left.append(addition if addition.first > number else addition.after(number))
         return left
 
     def _misnumbered(self, stream_id: str, first: int) -> MisnumberedError:
@@ -288,26 +298,29 @@ def _changes_of(commit: Commit) -> list[Versioned]:
     return [change for entry in commit.entries if entry.kind == "events" for change in checked_changes(entry)]
 
 
-def _additions(changes: Sequence[Versioned], numbers: dict[str, int], *, in_order: bool) -> Iterator[_Addition]:
+def _additions(
+    changes: Sequence[Versioned], numbers: dict[str, int], bytes_max: int, *, in_order: bool
+) -> Iterator[_Addition]:
     """Yield messages with the events of changes, each for one stream.
 
     Args:
         changes: the events.
         numbers: the sequence number of the next event of each stream. It is updated.
+        bytes_max: the size that only a message with a single event may exceed.
         in_order: keep the order of the changes, so that a message contains only consecutive changes.
     """
     if not in_order:
         changes = sorted(changes, key=lambda change: change.stream_id)  # stable: each stream's own stay in order
     for stream_id, together_ in groupby(changes, key=lambda change: change.stream_id):
         first = numbers[stream_id]
-        composition = Composition(stream_id, first - 1, b"")
+        composition = Composition(stream_id, first - 1, b"", bytes_max)
         for change in together_:
             for event in new_events(change):
                 request = AppendRequest(stream_id, "replicated", [event], change.timestamp)
                 if not composition.add(request):
                     yield _addition(stream_id, composition, first)
                     first = composition.version + 1
-                    composition = Composition(stream_id, composition.version, b"")
+                    composition = Composition(stream_id, composition.version, b"", bytes_max)
                     composition.add(request)
         yield _addition(stream_id, composition, first)
         numbers[stream_id] = composition.version + 1

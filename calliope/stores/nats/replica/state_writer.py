@@ -17,6 +17,7 @@ Readers treat an absent note as no state.
 import asyncio
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import partial
 from random import uniform
 
 import msgspec
@@ -27,18 +28,21 @@ from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.replica.notes import (
     NOTES_REMEMBERED_MAX,
     OVERTAKEN_SECONDS,
-    PART_BYTES,
     DeletionNote,
     StateNote,
     decoded_note,
     encoded_note,
     together,
 )
+from calliope.stores.nats.replica.parts import PART_BYTES, store_parts
 from calliope.stores.nats.streams import subjects_of
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica_store import StoredState
 from calliope.stores.retry import Pauses
 from calliope.stores.rows.state_rows import state_checksum
+
+_FIELDS_BYTES = 32
+"""More than the note of a state needs beside its body and the name of its type."""
 
 _NO_DELETION = DeletionNote(0, is_complete=True)
 
@@ -153,11 +157,11 @@ class StateWriter:
 
     async def _published(self, commit: int, state: StoredState, expected: int) -> _Stored | None:
         """Store the parts of a state, then its note; return None if the expected message is not the subject's last."""
-        starts = range(0, len(state.body), PART_BYTES) if len(state.body) > PART_BYTES else ()
-        for part, start in enumerate(starts):
-            subject = self._subjects.of_state_part(state.key, commit, part)
-            await self._publisher.publish([(subject, state.body[start : start + PART_BYTES])], None)
-        note = StateNote(commit, state.type_name, state_checksum(state), len(starts), b"" if starts else state.body)
+        parts, room = 0, self._publisher.connection.bytes_max - len(state.type_name.encode()) - _FIELDS_BYTES
+        if len(state.body) > min(PART_BYTES, room):
+            subject_of = partial(self._subjects.of_state_part, state.key, commit)
+            parts = len(await store_parts(self._publisher, self._notes, subject_of, state.body))
+        note = StateNote(commit, state.type_name, state_checksum(state), parts, b"" if parts else state.body)
         sequence = await self._publisher.publish([(self._subjects.states.of(state.key), encoded_note(note))], expected)
         return None if sequence is None else _Stored(sequence, commit, note.parts, note.is_absent)
 

@@ -22,7 +22,7 @@ from calliope.stores.rows.block_summary import whole_summaries
 
 
 class SummaryNote(NamedTuple):
-    """A note, stored as a msgpack array. `summary` is empty if the block has a damaged message."""
+    """A note, as a msgpack array. `summary` is empty if the block has a damaged message, or if it is too large."""
 
     block: int
     witness: Place
@@ -54,8 +54,12 @@ class NatsSummaries:
 
     async def add(self, note: SummaryNote, follows: int) -> None:
         """Store a note, unless another process has stored one after the note with the sequence number `follows`."""
-        message = self._subjects.of_summary(note.block), msgspec.msgpack.encode(note)
-        await self._publisher.publish([message], follows, among=self._subjects.summaries)
+        data = msgspec.msgpack.encode(note)
+        if len(data) > self._publisher.connection.bytes_max:  # searches read this block, and later ones get summaries
+            data = msgspec.msgpack.encode(note._replace(summary=b""))
+        await self._publisher.publish(
+            [(self._subjects.of_summary(note.block), data)], follows, among=self._subjects.summaries
+        )
 
     async def delete(self, block: int) -> None:
         """Delete the summary of a block."""

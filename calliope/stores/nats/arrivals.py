@@ -99,7 +99,7 @@ class Arrivals:
         self.position = 0
         self.setbacks = 0
         self._history = NatsHistory(log, self.rows)
-        self._compared = 0  # the number of the connection that was checked
+        self._compared = 0  # the number of the connection that was checked for lost messages; 0: none
         self._last_compared = 0  # the last message that was published at that check
         self._failure: Exception | None = None  # of the last comparison
         self._comparing = asyncio.Lock()
@@ -109,13 +109,13 @@ class Arrivals:
         self._crossing = crossing
         self._log = log
         self._subjects = subjects
-        self._arrived: dict[int, list[StoredRecord]] = {}
-        self._waiting: list[tuple[int, Call]] = []
-        self._awaiting: list[tuple[int, asyncio.Future[None]]] = []
-        self._advancing = False
-        self._filling = False
-        self._looking = False
-        self._look_again = False
+        self._arrived: dict[int, list[StoredRecord]] = {}  # stored but not published, by sequence number
+        self._waiting: list[tuple[int, Call]] = []  # callers in the event loop, each with the message that it waits for
+        self._awaiting: list[tuple[int, asyncio.Future[None]]] = []  # the same for tasks of this thread
+        self._advancing = False  # whether `_advance` is scheduled
+        self._filling = False  # whether a task reads the messages that precede those in `_arrived`
+        self._looking = False  # whether a task looks for new messages
+        self._look_again = False  # whether that task must look once more, because its answer may be outdated
 
     def begin(self, sequence: int, position: int) -> None:
         """Start after the last message that existed when the journal was opened, and after its last event."""
@@ -126,7 +126,7 @@ class Arrivals:
     def stored(self, sequence: int, records: list[StoredRecord]) -> None:
         """Accept a message that this process has written."""
         if sequence <= self._last_compared:  # the stream was restored, or only the acknowledgement is late
-            self._compared = 0
+            self._require_comparison()
         elif sequence > self.sequence:
             self._arrived[sequence] = records
             self._advance_soon()
@@ -208,6 +208,10 @@ class Arrivals:
     def _source(self) -> tuple[int, int]:
         """If this changes during a wait, a message that was known before it may be lost."""
         return self._log.connection.number, self.setbacks
+
+    def _require_comparison(self) -> None:
+        """Stop publishing until the server was checked for lost messages again, as after a new connection."""
+        self._compared = 0  # no connection has this number
 
     def _advance_soon(self) -> None:
         if not self._advancing:
@@ -336,7 +340,7 @@ class Arrivals:
             source = self._source
             last, is_changed = await self._history.last_and_is_changed()
             if is_changed and not is_compared:  # a removed last message looks the same each time
-                self._compared = 0
+                self._require_comparison()
             if self._is_unsure or source != self._source:
                 self._look_again = True
             elif last is not None and last.sequence > self.sequence:

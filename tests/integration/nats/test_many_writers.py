@@ -1,30 +1,26 @@
 """The versions of a stream's writers outgrow one message. A write succeeds, or is refused before it is stored."""
 
-from dataclasses import dataclass
+import shutil
 
+import msgspec
 import pytest
 
 from calliope import Journal
 from calliope.errors import StorageError
+from calliope.stores.nats.log import NatsLog
 from calliope.stores.nats.replica.notes import NatsNotes
+from calliope.stores.nats.replica.replica_writer import NatsReplicaWriter
 from calliope.stores.versioned import log_entry
 from calliope.testing.log_entries import events
 from crdts import VersionVector
 from tests.helpers import nats
+from tests.integration.nats.growing import Sold, sales
+from tests.integration.nats.server_requests import PATIENCE_SECONDS
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 PAST = {f"{number:03}".ljust(250, "x"): 1 for number in range(400)}
 """Eleven such versions are more than a message."""
-
-
-def sales(journal: Journal, replica_id: str, follows: str = "observed"):
-    return journal.replicated_event_stream("sales", Sold, replica_id=replica_id, follows=follows)
-
-
-@dataclass
-class Sold:
-    receipt: bytes = b""
 
 
 async def sell(journal: Journal, till: int, past: dict[str, int] = PAST, receipt: bytes = b"") -> None:
@@ -102,3 +98,96 @@ async def test_a_writer_that_does_not_fit_into_the_list_is_refused(url):
         await journal.store.receive([log_entry("oslo~1", 1, "events", [events("s", 2, writer=names[0])])])
     async with Journal.open(url) as journal:
         assert sum((await journal.store.stream_version("s")).values()) == 3652
+
+
+def reads_of_versions(journal: Journal, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Return a list that gets the subject of each note on the writers of "sales" that a journal reads to decide."""
+    read, store, last, confirmed_versions = [], journal.store, NatsLog.last, NatsNotes.confirmed_versions
+    deciding = False
+
+    async def counted(log: NatsLog, subject: str):
+        if deciding and subject.startswith(store._subjects.versions.of("sales")):
+            read.append(subject)
+        return await last(log, subject)
+
+    async def watched(notes: NatsNotes, *arguments):
+        nonlocal deciding
+        deciding = notes is store._log_reader._notes
+        try:
+            return await confirmed_versions(notes, *arguments)
+        finally:
+            deciding = False
+
+    monkeypatch.setattr(NatsLog, "last", counted)
+    monkeypatch.setattr(NatsNotes, "confirmed_versions", watched)
+    return read
+
+
+@pytest.mark.parametrize("tills", [5, 16], ids=["in one note", "in a note for each writer"])
+async def test_a_commit_to_another_stream_lets_a_writer_read_no_version_again(url, monkeypatch, tills):
+    async with Journal.open(url) as one, Journal.open(url) as other:
+        for till in range(tills):
+            await sell(one, till)
+        await sales(other, "web", stream_id="visits").persist(Sold())
+        read = reads_of_versions(one, monkeypatch)
+        await check(one, tills)
+        assert len(read) == 0
+
+
+async def test_a_commit_to_the_same_stream_lets_a_writer_read_only_the_new_version(url, monkeypatch):
+    async with Journal.open(url) as one, Journal.open(url) as other:
+        for till in range(16):
+            await sell(one, till)
+        await sell(other, 3, {**PAST, "news": 1})
+        read = reads_of_versions(one, monkeypatch)
+        assert (await sales(one, "office", "journal").persist(Sold())).version["news"] == 1
+        subjects = one.store._subjects
+        assert read == [subjects.versions.of("sales"), subjects.of_writer("sales", "till-3")]
+
+
+async def test_a_writer_that_is_overtaken_again_and_again_reads_each_version_once(url, monkeypatch):
+    async with Journal.open(url) as journal:
+        for till in range(16):
+            await sell(journal, till)
+    stored, losses = NatsReplicaWriter._stored, iter(range(3))
+
+    async def overtaken(*arguments):
+        return await stored(*arguments) if next(losses, None) is None else None
+
+    async with Journal.open(url) as journal:
+        read = reads_of_versions(journal, monkeypatch)
+        monkeypatch.setattr(NatsReplicaWriter, "_stored", overtaken)
+        await check(journal, 16)
+        assert len(read) == 1 + 16
+
+
+async def test_a_writer_sees_a_new_version_among_more_commits_than_it_reads(url, monkeypatch):
+    monkeypatch.setattr("calliope.stores.nats.replica.replica_writer.FOREIGN_LOG_BYTES_MAX", 1)
+    monkeypatch.setattr(NatsReplicaWriter, "look", lambda _: None)
+    async with Journal.open(url) as one, Journal.open(url) as other:
+        await sell(one, 0)
+        await sales(other, "web", stream_id="visits").persist(Sold())
+        await sell(other, 1)
+        assert (await sales(one, "office", "journal").persist(Sold())).version["seen-by-1"] == 1
+
+
+async def test_a_writer_forgets_the_versions_that_the_server_has_lost(tmp_path):
+    def entry(seen: str):
+        return log_entry("rome~1", 1, "events", [msgspec.structs.replace(events("sales"), observed={seen: 1})])
+
+    with nats.own_server() as server:
+        url = f"{server.url}/shop?timeout={PATIENCE_SECONDS}"
+        async with Journal.open(url) as journal:
+            server.stop()
+            shutil.copytree(server.data, tmp_path / "backup")
+            server.start()
+            await journal.store.receive([entry("lost")])
+            server.stop()
+            shutil.rmtree(server.data)
+            shutil.copytree(tmp_path / "backup", server.data)
+            server.start()
+            async with Journal.open(url) as other:
+                await other.store.receive([entry("kept")])
+            await journal.store._learn_log()
+            version = (await sales(journal, "office", "journal").persist(Sold())).version
+            assert (version["kept"], version["lost"]) == (1, 0)

@@ -1,5 +1,6 @@
 """The versions of a stream's writers outgrow one message. A write succeeds, or is refused before it is stored."""
 
+import asyncio
 import shutil
 
 import msgspec
@@ -169,6 +170,15 @@ async def test_a_writer_sees_a_new_version_among_more_commits_than_it_reads(url,
         await sales(other, "web", stream_id="visits").persist(Sold())
         await sell(other, 1)
         assert (await sales(one, "office", "journal").persist(Sold())).version["seen-by-1"] == 1
+
+
+async def test_the_versions_of_more_streams_than_are_kept_are_read_again(url, monkeypatch):
+    monkeypatch.setattr("calliope.stores.nats.replica.known_versions.STREAMS_KNOWN_MAX", 1)
+    async with Journal.open(url) as one, Journal.open(url) as other:
+        for turn in range(1, 5):
+            tills = [sales(one if turn % 2 else other, "till", stream_id=name) for name in "abc"]
+            replies = await asyncio.gather(*[till.persist(Sold()) for till in tills])
+            assert [dict(reply.version) for reply in replies] == [{"till": turn}] * 3
 
 
 async def test_a_writer_forgets_the_versions_that_the_server_has_lost(tmp_path):

@@ -48,10 +48,10 @@ class Identity:
         return (signed + b"." + base64.urlsafe_b64encode(self._pair.sign(signed)).rstrip(b"=")).decode()
 
 
-def write_credentials(path: Path, account: Identity, allowed: dict[str, list[str]]) -> Path:
+def write_credentials(path: Path, account: Identity, allowed: dict[str, list[str]], max_payload: int = -1) -> Path:
     user = Identity(nkeys.PREFIX_BYTE_USER)
     rights = {"pub": {"allow": allowed["publish"]}, "sub": {"allow": allowed["subscribe"]}}
-    token = account.vouch_for(user, "user", subs=-1, data=-1, payload=-1, **rights)
+    token = account.vouch_for(user, "user", subs=-1, data=-1, payload=max_payload, **rights)
     path.write_text(
         f"-----BEGIN NATS USER JWT-----\n{token}\n------END NATS USER JWT------\n\n"
         f"-----BEGIN USER NKEY SEED-----\n{user.seed}\n------END USER NKEY SEED------\n"
@@ -95,6 +95,19 @@ async def test_users_of_a_hosted_account_need_only_what_the_manual_names(tmp_pat
         with pytest.raises(StorageError, match="No such file"):
             await Journal.open(f"{server.url}/orders?credentials={tmp_path}/missing").__aenter__()
     assert caplog.text == ""
+
+
+async def test_the_max_payload_of_a_user_counts_too(tmp_path):
+    account = Identity(nkeys.PREFIX_BYTE_ACCOUNT)
+    allowed = permissions("publish, to read", "publish, to write", "publish, to create the journal")
+    path = write_credentials(tmp_path / "ada", account, allowed, max_payload=20_000)
+    with own_server(more=hosting(account)) as server:
+        async with Journal.open(f"{server.url}/orders?credentials={path}&max_bytes=10000000") as journal:
+            stream, fitting = journal.event_stream("a", Bought), [Bought("x" * 15_000)] * 3
+            await stream.persist(fitting)
+            with pytest.raises(StorageError, match="accepts only 20000 bytes"):
+                await stream.persist(Bought("x" * 20_000))
+            assert await stream.query().run_collect() == fitting
 
 
 @pytest.mark.parametrize("replicas", [1, 3])

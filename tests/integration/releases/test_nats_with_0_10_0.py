@@ -62,6 +62,7 @@ async def test_only_a_fact_in_parts_is_unreadable_for_it(old):
         url = f"{server.url}/shop"
         async with Journal.open(url) as journal:
             await journal.store.remember("shrunk", content(2 * MIB))
+            assert await outcome(old, url, "nothing") == "done"
             assert await outcome(old, url, "read_facts") == "CorruptJournalError"
 
             for name, fact in {"small": b"1", "largest": content(MIB - 600), "shrunk": b"2"}.items():

@@ -37,6 +37,20 @@ async def test_the_cache_reads_the_database_again_after_five_minutes():
 
 
 @pytest.mark.anyio
+async def test_the_cache_replaces_an_expired_price_while_its_replica_is_cut_off():
+    cache = names_in(CACHE)
+    async with two_replicas(cluster=Cluster("ab")) as (a, b):
+        Wall(a)
+        wall = Wall(b)
+        assert await cache["price_of"](a.replicator, "tea") == 350
+        await exchange(a, b)
+        cache["database"]["tea"] = 380
+        wall.now += 300
+        assert await cache["price_of"](b.replicator, "tea") == 380
+        assert (await b.replicator.expiry("price/tea")).timestamp() == wall.now + 300
+
+
+@pytest.mark.anyio
 async def test_a_session_lasts_while_it_is_used():
     session = names_in(SESSION)
     async with running() as a:

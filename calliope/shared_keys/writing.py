@@ -6,12 +6,12 @@ Invariant: a key is durable in the key store, and then in the ledger, before an 
 """
 
 from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
 from typing import TypeVar
-
-import anyio
 
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.forgetting import in_portions
+from calliope.runtime.waking import SharedReads
 from calliope.shared_keys.events import KeysMade, NewKey, new_key, person_of
 from calliope.shared_keys.shared_keys import SharedKeys
 from calliope.shared_keys.stream import replica_id_of
@@ -24,7 +24,7 @@ class WritingKeys:
 
     def __init__(self, shared: SharedKeys) -> None:
         self._shared = shared
-        self._lock = anyio.Lock()
+        self._rounds: SharedReads[None] = SharedReads()
         self._lacking: set[str] = set()
         self._wanted: set[str] = set()
 
@@ -38,10 +38,7 @@ class WritingKeys:
             if not lacking:
                 return result
             self._wanted |= lacking
-            async with self._lock:  # the callers that wait here share the next commit
-                together, self._wanted = self._wanted, set()
-                if together:
-                    await self._provide(together, replica_id_of(self._shared.stream.store) or replica_id)
+            await self._rounds.latest(partial(self._provide, replica_id))  # the callers that wait share the next commit
 
     def encrypted(self, content: bytes, subjects: Sequence[str]) -> bytes:
         """Return the box of a value. Without a key the box is empty, and `encoded` drops the result."""
@@ -59,7 +56,11 @@ class WritingKeys:
     def _key_of(self, subject: str) -> bytes | None:
         return next(filter(self._shared.keyring.has, self._shared.ledger.keys_of(person_of(subject))), None)
 
-    async def _provide(self, subjects: set[str], replica_id: str) -> None:
+    async def _provide(self, writer: str) -> None:
+        subjects, self._wanted = self._wanted, set()
+        if not subjects:  # a round that failed has taken them, so their callers ask again
+            return
+        replica_id = replica_id_of(self._shared.stream.store) or writer
         await self._shared.catch_up()
         await self._fetch(subjects)
         for people in in_portions([person_of(subject) for subject in subjects if self._key_of(subject) is None]):

@@ -1,5 +1,6 @@
 """Keys in a schema of PostgreSQL: the same for all processes, also when the server restarts."""
 
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -11,7 +12,7 @@ from psycopg.conninfo import conninfo_to_dict
 from calliope import Journal, KeyStoreError, StorageError
 from calliope.personal.postgres_keys import PostgresKeys
 from tests.helpers import postgres
-from tests.helpers.waiting import until
+from tests.helpers.waiting import PATIENCE_SECONDS, until
 from tests.unit.personal.people import ADA, GRACE, Happened, Moved, Registered
 
 
@@ -29,6 +30,21 @@ def test_processes_that_meet_a_person_at_once_use_one_key(postgres_url):
         first, *others = threads.map(keys_of_all, range(8))
     assert len(first) == 50
     assert all(other == first for other in others)
+
+
+def test_closing_does_not_wait_for_a_running_call_and_no_later_call_connects(postgres_url):
+    keys = PostgresKeys(postgres.url_of_schema(postgres_url, postgres.new_schema()))
+    connection, is_running, has_closed = keys._connection, threading.Event(), threading.Event()
+    with ThreadPoolExecutor() as threads:
+        running = threads.submit(keys._run, lambda _: is_running.set() or has_closed.wait(PATIENCE_SECONDS))
+        assert is_running.wait(PATIENCE_SECONDS)
+        waiting = threads.submit(keys.keys_of, ["ada"])
+        keys.close()
+        has_closed.set()
+        assert running.result()
+        with pytest.raises(KeyStoreError, match="is closed"):
+            waiting.result()
+    assert connection.closed
 
 
 def test_a_destroyed_key_is_remembered_and_its_subject_is_not(postgres_url):

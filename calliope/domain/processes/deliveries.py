@@ -152,9 +152,9 @@ class ProcessDeliveries:
 
     async def _outcome_of(self, record: RecordedEvent[CommandDecided], permit: Permit) -> Outcome:
         decided = record.data
-        decoded = partial(self._parts.commands.value_of, decided.command, record)
+        decoded = partial(self._parts.commands.read, decided.command, record)
         try:
-            command = decoded()
+            command = await decoded()
         except UnreadableEventError as error:  # the class of the command was changed or removed
             return Outcome(error=in_words(error), cause=error)
         return await self._parts.delivery.outcome_of(

@@ -1,5 +1,6 @@
 """Stores objects inside events, as plain data with their types: for example a command, or the event of a deadline."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -9,6 +10,7 @@ from calliope.events.codec import EventCodec
 from calliope.events.recorded_event import RecordedEvent
 from calliope.events.values.offsets import decode_data, encode_data
 from calliope.personal.keyring import Keyring
+from calliope.personal.payloads import fetch_keys, subjects_in
 from calliope.stores.record import StoredRecord, StoredType
 
 T = TypeVar("T")
@@ -39,6 +41,22 @@ class Carrier(Generic[T]):
 
     def __init__(self, types: TypeForm[T], keyring: Keyring | None = None) -> None:
         self._codec = EventCodec(types, keyring=keyring)
+
+    async def prepare(self, values: Iterable[object]) -> None:
+        """Get the keys that `carried` needs for some objects, so that the event loop does not ask the key store."""
+        keyring = self._codec.keyring
+        if keyring is not None and (subjects := [subject for value in values for subject in subjects_in(value)]):
+            await keyring.prepare(subjects)
+
+    async def fetch(self, stored: Iterable[Carried]) -> None:
+        """Get the keys that `value_of` needs for some objects, so that the event loop does not ask the key store."""
+        if (keyring := self._codec.keyring) is not None:
+            await fetch_keys(keyring, [encode_data(carried.data) for carried in stored])
+
+    async def read(self, carried: Carried, record: RecordedEvent[Any]) -> T:
+        """Do what `value_of` does, after `fetch`."""
+        await self.fetch([carried])
+        return self.value_of(carried, record)
 
     def carried(self, value: T) -> Carried:
         """Return the stored form.

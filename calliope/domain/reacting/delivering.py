@@ -116,7 +116,7 @@ class Delivery:
         command_id: str,
         stop: Stop | None = None,
         *,
-        decrypted: Callable[[], object] | None = None,
+        decrypted: Callable[[], Awaitable[object]] | None = None,
         permit: Permit | None = None,
         on_wait: Callable[[Exception], None] = lambda error: None,
         waits_for_file: bool = True,
@@ -138,7 +138,7 @@ class Delivery:
         while not stop.requested:
             try:
                 if decrypted is not None and has_marks(type(command)):
-                    command = decrypted()
+                    command = await decrypted()
                 with failed_streams() as failed:
                     await finish(self._deliver(to, command, command_id=command_id))
             except self._rejections as rejection:

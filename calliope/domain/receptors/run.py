@@ -184,7 +184,7 @@ class ReceptorRun(Generic[Event]):
 
     async def _commands_of(self, record: RecordedEvent[Event]) -> list[ReceptorCommand]:
         try:
-            return self._answered.without_answered(self._commands.of(record))
+            return self._answered.without_answered(await self._commands.of(record))
         except Exception as error:
             await self._log.park(parked_at(record, error))
             return []
@@ -243,7 +243,7 @@ class ReceptorRun(Generic[Event]):
             return
         for record in await self._read(parked.position):
             try:
-                commands = self._commands.of(record)
+                commands = await self._commands.of(record)
             except Exception as error:
                 await self._log.park(parked_at(record, error))
                 return

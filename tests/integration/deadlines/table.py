@@ -1,0 +1,167 @@
+"""The public calls that wait for a store. Each is cancelled in an outage, and repeated after it with the same ids."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import anyio
+from sqlalchemy.ext.asyncio import create_async_engine
+
+from calliope import Journal, Query
+from calliope.domain import Decider, InMemory, Outbox, Projection, Repository
+from crdts import GCounter
+from replication import Node
+from tests.integration.deadlines.outages import Row, Trial
+from tests.unit.personal.people import ADA, Registered
+
+ROWS: list[Row] = []
+
+ONCE = "the idempotency key"
+REGISTERED = Registered("ada", ADA)
+
+
+@dataclass(frozen=True)
+class Paid:
+    cents: int
+
+
+ADDING = Decider(0, lambda cents, _: Paid(cents), lambda total, event: total + event.cents)
+
+
+def row(name: str, roles: str, *, needs_asyncio: bool = False) -> Callable[[Any], None]:
+    return lambda run: ROWS.append(Row(name, roles.split(), run, needs_asyncio))
+
+
+def payments(journal: Journal):
+    return journal.event_stream("payments", Paid)
+
+
+def people(journal: Journal):
+    return journal.event_stream("people", Registered)
+
+
+def shared(journal: Journal):
+    return journal.replicated_event_stream("shared", Registered, replica_id="a")
+
+
+async def cents_in(journal: Journal) -> list[int]:
+    return [each.cents for each in await payments(journal).query().run_collect()]
+
+
+async def emails_in(journal: Journal) -> list[str]:
+    return [each.email for each in await people(journal).query().run_collect()]
+
+
+async def fill(trial: Trial) -> None:
+    """Write in a journal of its own, so that the next one has neither the events nor their keys in memory."""
+    async with trial.journal() as journal:
+        await payments(journal).persist(Paid(1))
+        if trial.keys is not None:
+            await people(journal).persist(REGISTERED)
+            await journal.snapshots.save_snapshot("people", ADA, sequence_number=1)
+
+
+def of_journal(
+    name: str,
+    roles: str,
+    call: Callable[[Journal], Awaitable[object]],
+    look: Callable[[Journal], Awaitable[object]] = cents_in,
+    expected: object = (1,),
+) -> None:
+    @row(name, roles)
+    async def _(trial: Trial) -> None:
+        await fill(trial)
+        async with trial.journal() as journal:
+            await trial.cancelled(partial(call, journal))
+            await call(journal)
+            assert tuple(await look(journal)) == expected, trial.title
+
+
+async def caught_up(journal: Journal) -> None:
+    projection = Projection("payments", journal, InMemory[list[int]](list))
+    projection.on(Paid)(lambda record, view: view.append(record.data.cents))
+    projection.on(Registered)(lambda record, view: None)
+    await projection.catch_up()
+
+
+BOTH = "journal keys"
+of_journal("persist", BOTH, lambda j: payments(j).persist(Paid(2), event_id=ONCE), expected=(1, 2))
+of_journal("persist_all", BOTH, lambda j: j.persist_all(payments(j).change(Paid(2), event_id=ONCE)), expected=(1, 2))
+of_journal(
+    "execute", BOTH, lambda j: Repository(j, ADDING, Paid).execute("payments", 2, command_id=ONCE), expected=(1, 2)
+)
+of_journal("load", BOTH, lambda j: Repository(j, ADDING, Paid).load("payments"))
+of_journal("save_snapshot", BOTH, lambda j: j.snapshots.save_snapshot("payments", 1, sequence_number=1))
+of_journal("load_snapshot", BOTH, lambda j: j.snapshots.load_snapshot("people", str))
+of_journal("catch_up", BOTH, caught_up)
+of_journal("query", "journal", cents_in)
+of_journal("live_query", "journal", lambda j: payments(j).live_query().buffer(4).run_first())
+of_journal("read", "journal", lambda j: j.read(Query(types=[Paid]), event_type=Paid))
+of_journal("personal query", "keys", emails_in, emails_in, (ADA,))
+of_journal("personal live_query", "keys", lambda j: people(j).live_query().run_first(), emails_in, (ADA,))
+of_journal("personal read", "keys", lambda j: j.read(Query(types=[Paid, Registered])))
+of_journal("personal restore", "keys", lambda j: people(j).restore(str, evolve_version=2))
+of_journal("personal save_snapshot", "keys", lambda j: j.snapshots.save_snapshot("people", ADA, sequence_number=1))
+of_journal("personal persist", "keys", lambda j: people(j).persist(REGISTERED, event_id=ONCE), emails_in, (ADA, ADA))
+of_journal("forget", "keys", lambda j: j.forget("ada"), emails_in, ("",))
+of_journal(
+    "replicated persist",
+    "keys",
+    lambda j: shared(j).persist(REGISTERED, event_id=ONCE),
+    lambda j: shared(j).query().run_collect(),
+    (REGISTERED,),
+)
+
+
+@row("add_async", "keys", needs_asyncio=True)
+async def _(trial: Trial) -> None:
+    outbox, engine = Outbox(Registered, keys=trial.keys), create_async_engine(f"sqlite+aiosqlite:///{trial.file}")
+    async with engine.begin() as connection:
+        await outbox.create_table_async(connection)
+        await outbox.add_async(connection, "people", REGISTERED)
+        await trial.cancelled(lambda: outbox.add_async(connection, "people", REGISTERED))
+        assert len(await outbox.waiting_async(connection)) == 1
+    await engine.dispose()
+
+
+@row("waiting_async", "keys", needs_asyncio=True)
+async def _(trial: Trial) -> None:
+    outbox, engine = Outbox(Registered, keys=trial.keys), create_async_engine(f"sqlite+aiosqlite:///{trial.file}")
+    async with engine.begin() as connection:
+        await outbox.create_table_async(connection)
+        await outbox.add_async(connection, "people", REGISTERED)
+        await trial.cancelled(lambda: outbox.waiting_async(connection))
+        assert len(await outbox.waiting_async(connection)) == 1
+    await engine.dispose()
+
+
+async def count(node: Node) -> None:
+    await node.replicator.update("visits", GCounter, GCounter.increment, request_id=ONCE, timeout=600)
+
+
+@row("update", "journal")
+async def _(trial: Trial) -> None:
+    async with trial.node() as node:
+        await trial.cancelled(partial(count, node))
+        await count(node)
+        assert (await node.replicator.get("visits", GCounter)).value == 1
+
+
+def of_block(name: str, roles: str, opened: Callable[[Trial], Any], body: Callable[[Any], Awaitable[object]]) -> None:
+    """Add a row in which the deadline also covers closing. Afterwards the store opens again."""
+
+    @row(name, roles)
+    async def _(trial: Trial) -> None:
+        await fill(trial)
+        async with trial.deadline(), opened(trial) as entered:
+            await trial.outage()
+            await body(entered)
+        async with opened(trial) as entered:
+            assert await cents_in(getattr(entered, "journal", entered)) == [1]
+
+
+of_block("closing an idle journal", BOTH, Trial.journal, lambda _: anyio.sleep_forever())
+of_block("closing an idle node", BOTH, Trial.node, lambda _: anyio.sleep_forever())
+of_block("closing during a query", "journal", Trial.journal, cents_in)
+of_block("closing during a personal query", "keys", Trial.journal, emails_in)

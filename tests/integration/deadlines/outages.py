@@ -66,12 +66,13 @@ class Trial:
         self.file = folder / f"{name}.db"
         self.keys = outage.place(name) if outage.role == "keys" else None
         self._url = outage.place(name) if outage.role == "journal" else folder / f"{name}-journal.db"
+        self._durability = "full" if outage.role == "journal" else "relaxed"  # stopping a server is like a crash
 
     def journal(self) -> Journal:
-        return Journal.open(self._url, keys=self.keys, durability="relaxed")
+        return Journal.open(self._url, keys=self.keys, durability=self._durability)
 
     def node(self) -> Node:
-        return Node.open(self._url, replica_id="a", keys=self.keys, durability="relaxed")
+        return Node.open(self._url, replica_id="a", keys=self.keys, durability=self._durability)
 
     async def outage(self) -> None:
         """Wait for the outage, and then start the time of the enclosing `deadline`."""

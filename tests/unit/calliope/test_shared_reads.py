@@ -55,6 +55,26 @@ async def test_the_others_go_on_if_the_reader_and_the_next_caller_are_cancelled(
             assert disk.results == [disk.read_count] * (4 - cancelled_count)
 
 
+async def test_after_a_cancelled_read_the_caller_with_the_latest_deadline_reads():
+    async def read(number: int) -> None:
+        readers.append(number)
+        await anyio.sleep_forever()
+
+    async def call(number: int) -> None:
+        with scopes[number]:
+            await shared.latest(lambda: read(number))
+
+    shared, readers, scopes = SharedReads[None](), [], [anyio.CancelScope() for _ in range(4)]
+    async with anyio.create_task_group() as tasks:
+        for number in range(4):
+            tasks.start_soon(call, number)
+            await anyio.wait_all_tasks_blocked()
+        scopes[0].cancel()
+        await anyio.wait_all_tasks_blocked()
+        tasks.cancel_scope.cancel()
+    assert readers[:2] == [0, 3]
+
+
 async def test_each_failed_read_wakes_only_one_caller(monkeypatch):
     async def fail() -> None:
         failures.append(1)

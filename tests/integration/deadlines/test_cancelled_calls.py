@@ -55,6 +55,5 @@ async def test_calls_return_while_postgresql_is_away(postgres_server, role, stat
 async def test_calls_return_while_nats_is_away(away, tmp_path):
     with nats.own_server() as server:
         outage = Outage("journal", lambda name: f"{server.url}/{name}?{NO_TIMEOUTS}", lambda: away(server))
-        # NATS cannot write to several streams at once, and a node that closes writes that its lease is free.
-        rows = [row for row in ROWS if row.name not in ("persist_all", "closing an idle node")]
+        rows = [row for row in ROWS if row.name != "persist_all"]  # NATS cannot write to several streams at once
         assert await mistakes_in(outage, rows, tmp_path) == {}

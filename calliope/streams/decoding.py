@@ -1,7 +1,6 @@
 """Decoders that turn stored records into the elements of a source, and the records that wait to be decoded."""
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import lru_cache
 from itertools import repeat
 from typing import Any, Generic, Protocol, TypeVar
@@ -13,7 +12,7 @@ from calliope.errors import (
 )
 from calliope.events.recorded_event import RecordedEvent
 from calliope.personal.keyring import Keyring
-from calliope.personal.payloads import key_ids_in
+from calliope.personal.payloads import fetch_keys, key_ids_in
 from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.run import RecordRun, Run
 
@@ -73,12 +72,7 @@ class RecordDecoder(Generic[T]):
         if not self._keyring.may_wait:
             await self._keyring.refresh()
             return
-        needed = set[bytes]()
-        for record in run.records:
-            with suppress(ValueError):  # decoding reports the damage
-                needed |= key_ids_in(record.payload)
-        if needed:  # so readers of other events do not depend on the key store
-            await self._keyring.fetch(needed)
+        await fetch_keys(self._keyring, [record.payload for record in run.records])
 
     async def wait_for_keys(self, record: StoredRecord, *, for_ever: bool) -> None:
         """Wait for the keys of a record that other replicas must send; see `Arrivals.wait_for`."""

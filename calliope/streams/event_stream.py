@@ -10,7 +10,7 @@ from calliope.events.codec import EventCodec
 from calliope.events.recorded_event import PersistReply, RecordedEvent
 from calliope.flow import Source
 from calliope.limits import POSITION_MAX, STREAM_ID_BYTES_MAX, checked_text
-from calliope.personal.payloads import subjects_in
+from calliope.personal.payloads import fetch_keys_of_reply, subjects_in
 from calliope.runtime.instants import MicrosecondClock as MicrosecondClock
 from calliope.runtime.instants import system_clock as system_clock
 from calliope.runtime.tracing import Recording, persist_span
@@ -109,9 +109,14 @@ class EventStream(Generic[E]):
         """Encrypt again if a setback comes before the write, because it may have taken the keys."""
 
         async def append() -> list[StoredRecord]:
-            assert self._codec.keyring is not None
-            await self._codec.keyring.prepare(subjects_in(events))
-            return await self._append(events, *options)
+            keyring = self._codec.keyring
+            assert keyring is not None
+            await keyring.prepare(subjects_in(events))
+            clearings = keyring.clearings
+            records = await self._append(events, *options)
+            if keyring.is_outdated(clearings):
+                await fetch_keys_of_reply(keyring, records)
+            return records
 
         return self._store.tail.setbacks.retry(append)
 
@@ -254,6 +259,8 @@ class EventStream(Generic[E]):
             await check_not_replicated(self._reader, self.stream_id, page)
             if not page.run and self._closed_streams is not None:
                 await self._closed_streams.warn_if_closed(self.stream_id, page.head)
+        if keyring is not None:
+            await self._records.prepare(page.run)
         records = self._records.decoded(page.records)
         return Restored(snapshot, records, page.complete and len(records) == len(page.run))
 

@@ -27,7 +27,7 @@ from calliope.errors import (
 from calliope.events.recorded_event import PersistReply, RecordedEvent
 from calliope.limits import POSITION_MAX
 from calliope.personal.keyring import Keyring
-from calliope.personal.payloads import shown, subjects_in
+from calliope.personal.payloads import fetch_keys_of_reply, shown, subjects_in
 from calliope.runtime.tracing import persist_span
 from calliope.stores.conditions import ConditionalStore, JointAppend, Unchecked, UnlistedTypeError
 from calliope.stores.protocol import AppendRequest, EventStore, head_of
@@ -85,9 +85,14 @@ class JointWriter:
         check_count(changes)
 
         async def append() -> list[list[StoredRecord]]:
-            if self._keyring is not None:
-                await self._keyring.prepare(subject for change in changes for subject in subjects_in(change.events))
-            return await self.append(encoded_together(changes), unless)
+            if (keyring := self._keyring) is None:
+                return await self.append(encoded_together(changes), unless)
+            await keyring.prepare(subject for change in changes for subject in subjects_in(change.events))
+            clearings = keyring.clearings
+            parts = await self.append(encoded_together(changes), unless)
+            if keyring.is_outdated(clearings):
+                await fetch_keys_of_reply(keyring, [record for records in parts for record in records])
+            return parts
 
         with persist_span(changes[0].stream_id, changes[0].events):  # a setback may take the keys of a waiting request
             reply = await (append() if self._keyring is None else self._store.tail.setbacks.retry(append))

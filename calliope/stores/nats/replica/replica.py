@@ -135,7 +135,8 @@ class NatsReplica(ReplicaBacked):
             await self._write(Hold(lease.holder))
             yield partial(self._watch, lease)
         finally:
-            with anyio.CancelScope(shield=True), suppress(JournalClosedError):
+            # The release goes on, but closing the store must begin: only that ends the repetitions of a request.
+            with anyio.move_on_after(RENEW_SECONDS * 2, shield=True), suppress(JournalClosedError):
                 await self._run(lease.release)
 
     async def _raise_format_for_node(self) -> None:

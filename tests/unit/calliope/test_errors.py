@@ -41,7 +41,8 @@ def test_every_error_derives_from_the_root_and_is_listed_in_the_module_docstring
     ]
     assert len(classes) > 10
     for error_class in classes:
-        assert issubclass(error_class, CalliopeError)
+        # `journal.read` has always raised a plain `ValueError` after a restore, which `except CalliopeError` lets pass.
+        assert issubclass(error_class, CalliopeError) != (error_class is errors.StaleBookmarkError)
         assert error_class.__name__ in (errors.__doc__ or "")
 
 

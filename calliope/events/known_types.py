@@ -7,7 +7,7 @@ from calliope.errors import UnknownEventTypeError
 from calliope.event import decorated_classes, place_of
 from calliope.events import document_part as document_part  # registers its class, which only an extra uses
 from calliope.events.bases import bases_of
-from calliope.events.codec import EventCodec
+from calliope.events.codec import EventCodec, renaming_hint
 from calliope.personal.keyring import Keyring
 from calliope.stores.record import StoredRecord, StoredType
 
@@ -81,6 +81,8 @@ class KnownTypes:
             return EventCodec(self._class_of(record.type.name), keyring=self.keyring)
         except (TypeError, ValueError) as error:
             reason = f"{error}; pass event_type=… (UntypedEvent reads plain data)"
+            if not self.classes_of(record.type.name):
+                reason += f"; {renaming_hint(record.type.name)}"
             raise UnknownEventTypeError(record.stream_id, record.position, *record.type, reason) from error
 
     def _class_of(self, name: str) -> type:

@@ -219,10 +219,11 @@ def test_an_event_of_another_class_is_refused_by_name():
             EventCodec(Added).encode(value)
 
 
-def test_a_record_of_an_unknown_type_is_an_error_that_lists_the_known_types():
+def test_a_record_of_an_unknown_type_is_an_error_that_lists_the_known_types_and_a_remedy():
     with pytest.raises(
         UnknownEventTypeError,
-        match=r"event 'gone' version 2 at position 7 of stream 's' is of an unknown type; known types are Added, Paid$",
+        match=r"event 'gone' version 2 at position 7 of stream 's' is of an unknown type; known types are Added, Paid;"
+        r" if its class was renamed, decorate it with @event\('gone'\)$",
     ) as raised:
         EventCodec(Paid | Added).decode(record_of("gone", {}, version=2))
     error = raised.value

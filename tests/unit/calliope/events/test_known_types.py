@@ -28,7 +28,8 @@ async def test_decorated_classes_are_known_to_every_journal(journal: Journal):
 async def test_a_class_without_the_decorator_is_unknown_until_it_is_used(journal: Journal):
     await journal.event_stream("a", UntypedEvent).persist(UntypedEvent("ItemAdded", {"sku": "x"}))
     with pytest.raises(
-        UnknownEventTypeError, match=r"is of an unknown type; pass event_type=… \(UntypedEvent reads plain"
+        UnknownEventTypeError,
+        match=r"is of an unknown type; pass event_type=… \(UntypedEvent reads plain.* with @event\('ItemAdded'\)$",
     ):
         await _data(journal)
     journal.event_stream("b", ItemAdded)

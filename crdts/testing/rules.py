@@ -1,4 +1,4 @@
-"""The rules that a counterexample names. The page "Write a CRDT" states them in the same words; a test compares."""
+"""The rules that a counterexample names. The page "Rules for your own CRDT" has the same words; a test compares."""
 
 CALL = "A method of your type changes the state only through one `_prepare`, and returns that operation."
 ARGUMENT = "A method passes only plain values to `_prepare`: a list arrives as a tuple at other replicas."

@@ -1,4 +1,4 @@
-"""Draw the diagrams of the guides: `python docs/drawings/diagrams.py` writes them as SVG files into this folder.
+"""Draw the diagrams of the manual: `python docs/drawings/diagrams.py` writes them as SVG files into this folder.
 
 The docstring of each diagram is its description, for readers who cannot see it.
 """
@@ -13,6 +13,8 @@ from calliope import Journal
 Point = tuple[int, int]
 
 LINE_HEIGHT = 18
+NARROW = 400
+"""The width of a diagram whose text is still readable on a phone."""
 
 # A diagram has its own background, so it is readable even where the page ignores the reader's colour scheme.
 STYLE = """
@@ -87,7 +89,7 @@ class Diagram:
 
 @dataclass
 class Renamed:
-    """The event of the diagram of version vectors."""
+    """The event of the diagrams that use a real journal."""
 
     name: str
 
@@ -136,6 +138,97 @@ def version_vectors() -> Diagram:
     diagram.text((400, 131), "concurrent", "alarm bold")
     diagram.line((400, 144), (400, lisbon - 28), "dashed")
     diagram.text((630, 24), "has observed both", "note")
+    return diagram
+
+
+async def interleaved() -> list[tuple[int, str, int]]:
+    """Write two streams of a real journal, and return each event's position, stream and sequence number."""
+    async with Journal.open("memory://") as journal:
+        for stream_id in ("tea", "jam", "tea", "tea", "jam"):
+            await journal.event_stream(stream_id, Renamed).persist(Renamed(stream_id))
+        return [(record.position, record.stream_id, record.sequence_number) async for record in journal.records()]
+
+
+def journal_positions() -> Diagram:
+    """Two streams in one journal. Positions count all events, and sequence numbers those of one stream."""
+    diagram = Diagram(NARROW, 206)
+    for y, label in ((28, "position"), (68, "stream"), (102, "sequence"), (118, "number")):
+        diagram.text((12, y), label, "left note")
+    for column, (position, stream_id, sequence_number) in enumerate(asyncio.run(interleaved())):
+        x, kind = 108 + 52 * column, "accent" if stream_id == "tea" else ""
+        diagram.text((x, 28), str(position))
+        diagram.box((x, 68), (44, 40), stream_id, kind=kind)
+        diagram.text((x, 110), str(sequence_number), f"{kind} bold")
+    diagram.box((368, 68), (44, 40), kind="frame dashed")
+    diagram.text((368, 68), "next", "note")
+    diagram.line((238, 148), (238, 92), "arrow")
+    diagram.text((238, 162), "a live query has read up to here;", "accent")
+    diagram.text((238, 182), "it reads on, and then waits for the next", "accent")
+    return diagram
+
+
+def node_and_peers() -> Diagram:
+    """A node's journal holds plain streams, replicated streams and keys. Only the last two reach the other nodes."""
+    diagram = Diagram(NARROW, 270)
+    diagram.box((200, 72), (380, 124), kind="frame")
+    diagram.text((22, 30), "node berlin", "left bold")
+    diagram.text((126, 30), "and what its journal holds", "left note")
+    diagram.box((78, 86), (112, 68), "plain", "streams", "stay here")
+    diagram.box((200, 86), (112, 68), "replicated", "streams", kind="accent")
+    diagram.box((322, 86), (112, 68), "keys", "CRDTs", kind="accent")
+    for x in (200, 322):
+        diagram.line((x, 123), (x, 183), "arrow both")
+    diagram.box((273, 208), (234, 44), "node lisbon")
+    diagram.box((58, 208), (96, 44), "node oslo")
+    diagram.line((109, 208), (153, 208), "arrow both")
+    diagram.text((200, 250), "Lisbon passes on what it has received.", "note")
+    return diagram
+
+
+def majorities() -> Diagram:
+    """Two majorities share a replica. But one read can see a write that has timed out, and the next can miss it."""
+    diagram, sites, row = Diagram(NARROW, 416), ("Berlin", "Lisbon", "Oslo"), 40
+
+    def timelines(top: int, title: str) -> None:
+        diagram.text((12, top - 44), title, "left bold")
+        for number, site in enumerate(sites):
+            diagram.text((12, top + row * number), site, "left")
+            diagram.line((66, top + row * number), (388, top + row * number))
+
+    def call(x: int, top: int, replicas: tuple[str, ...], *lines: str, kind: str = "") -> None:
+        """Draw a call as a box across the timelines of the neighbouring replicas that answer it."""
+        first, last = (top + row * sites.index(site) for site in (replicas[0], replicas[-1]))
+        diagram.box((x, (first + last) // 2), (92, last - first + 46), *lines, kind=kind)
+
+    timelines(66, "A read sees a write that has returned")
+    call(140, 66, ("Berlin", "Lisbon"), "write", "returns", kind="accent")
+    call(310, 66, ("Lisbon", "Oslo"), "read", "sees it")
+    diagram.line((188, 106), (261, 106), "arrow")
+    diagram.text((200, 186), "Lisbon is in both majorities.", "note")
+
+    timelines(274, "Reads can disagree after a timeout")
+    call(114, 274, ("Berlin",), "write", "times out", kind="accent dashed")
+    call(230, 274, ("Berlin", "Lisbon"), "read", "sees it")
+    call(338, 274, ("Lisbon", "Oslo"), "next read", "misses it", kind="alarm")
+    diagram.line((162, 274), (182, 274), "arrow")
+    diagram.text((200, 394), "Only Berlin has the write. Time runs to the right.", "note")
+    return diagram
+
+
+def outbox() -> Diagram:
+    """One transaction writes the application's row and a row of the outbox. The relay moves the event to a journal."""
+    diagram = Diagram(NARROW, 284)
+    diagram.box((200, 86), (380, 152), kind="frame")
+    diagram.text((22, 30), "your database", "left bold")
+    diagram.box((200, 100), (356, 100), kind="frame dashed")
+    diagram.text((200, 68), "one transaction: both rows, or neither", "note")
+    diagram.box((112, 112), (156, 52), "your table", "the order")
+    diagram.box((288, 112), (156, 52), "outbox table", "its event", kind="accent")
+    diagram.line((288, 140), (288, 211), "arrow")
+    diagram.text((220, 186), "after the commit", "note")
+    diagram.box((300, 240), (132, 52), "relay", "moves the event")
+    diagram.line((232, 240), (169, 240), "arrow")
+    diagram.box((100, 240), (132, 52), "journal", "stores the event", kind="accent")
     return diagram
 
 
@@ -259,7 +352,8 @@ def path_of_one_update() -> Diagram:
 
 def drawings() -> dict[str, str]:
     """Return the content of each file."""
-    functions = (version_vectors, hub_with_spaces, log_and_mark, rebuild, path_of_one_update)
+    of_core = (journal_positions, node_and_peers, version_vectors, majorities)
+    functions = (*of_core, hub_with_spaces, log_and_mark, rebuild, outbox, path_of_one_update)
     return {f"{draw.__name__.replace('_', '-')}.svg": draw().svg(draw.__doc__ or "") for draw in functions}
 
 

@@ -19,4 +19,4 @@ def test_the_drawings_are_those_of_their_scripts_and_a_page_shows_each_of_them()
     assert stored == drawn, f"run the scripts {SCRIPTS} in docs/drawings"
     assert max(len(svg.encode()) for svg in stored.values()) < BYTES_MAX
     pages = "".join(page.read_text() for page in DOCS.rglob("*.md"))
-    assert all(f"](../drawings/{name})" in pages for name in stored)
+    assert all(f"](../drawings/{name})" in pages or f"](drawings/{name})" in pages for name in stored)

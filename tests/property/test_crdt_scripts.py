@@ -123,7 +123,7 @@ def test_a_reset_is_named_when_an_older_state_brings_back_what_it_removed():
 
 
 def test_the_manual_states_every_rule_in_the_same_words():
-    page = " ".join((ROOT / "docs/replicas/writing-a-crdt.md").read_text().split())
+    page = " ".join((ROOT / "docs/reference/details/own-crdts.md").read_text().split())
     assert [
         rule for name, rule in vars(rules).items() if name.isupper() and type(rule) is str and rule not in page
     ] == []

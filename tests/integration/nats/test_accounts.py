@@ -5,12 +5,14 @@ import json
 import re
 import secrets
 from binascii import crc_hqx
+from collections.abc import Iterator
 from pathlib import Path
 
 import nkeys
 import pytest
 
-from calliope import Journal, JournalFormatError, StorageError, StorageFullError, UntypedEvent
+from calliope import Journal, JournalFormatError, ReplicatedEventStream, StorageError, StorageFullError, UntypedEvent
+from calliope.stores.nats.replica.redo import Redo
 from crdts import GCounter
 from replication import Node
 from tests.helpers.nats import own_cluster, own_server
@@ -95,6 +97,65 @@ async def test_users_of_a_hosted_account_need_only_what_the_manual_names(tmp_pat
         with pytest.raises(StorageError, match="No such file"):
             await Journal.open(f"{server.url}/orders?credentials={tmp_path}/missing").__aenter__()
     assert caplog.text == ""
+
+
+@pytest.fixture
+def users(tmp_path) -> Iterator[tuple[str, str]]:
+    """The URLs of one journal for a user that writes, and for a user that only reads."""
+    account = Identity(nkeys.PREFIX_BYTE_ACCOUNT)
+    writing = permissions("publish, to read", "publish, to write", "publish, to create the journal")
+    writer = write_credentials(tmp_path / "writer", account, writing)
+    reader = write_credentials(tmp_path / "reader", account, permissions("publish, to read"))
+    with own_server(more=hosting(account)) as server:
+        url = f"{server.url}/orders?max_bytes=10000000&timeout={PATIENCE_SECONDS}&credentials="
+        yield f"{url}{writer}", f"{url}{reader}"
+
+
+def purchases(journal: Journal) -> ReplicatedEventStream[Bought]:
+    return journal.replicated_event_stream("a", Bought, replica_id="till", follows="journal")
+
+
+async def die(*_arguments, **_options):
+    raise StorageError("the process has died")
+
+
+@pytest.mark.parametrize(("step", "items"), [("_add", ["tea"]), ("_note", ["tea", "milk"])])
+async def test_a_user_that_only_reads_opens_a_journal_with_an_unfinished_write(users, monkeypatch, step, items):
+    """The writer was killed after its commit, or is still at work. Only a user that may write can complete that."""
+    writer, reader = users
+    async with Journal.open(writer) as journal:
+        await purchases(journal).persist(Bought("tea"))
+        monkeypatch.setattr(Redo, step, die)
+        with pytest.raises(StorageError, match="is in the replica's log"):
+            await purchases(journal).persist(Bought("milk"))
+    monkeypatch.undo()
+
+    async with Journal.open(reader, read_only=True) as reading:
+        assert await purchases(reading).query().run_collect() == [Bought(item) for item in items]
+        async with Journal.open(writer):
+            assert await purchases(reading).query().run_collect() == [Bought("tea"), Bought("milk")]
+    async with Journal.open(reader) as journal:
+        with pytest.raises(JournalFormatError, match="permissions violation"):
+            await purchases(journal).persist(Bought("rice"))
+
+
+async def test_a_user_that_only_reads_cannot_open_a_journal_with_half_of_a_write(users, monkeypatch):
+    (writer, reader), large, stored = users, [Bought("x" * 600_000)] * 2, Redo._stored
+
+    async def only_once(*arguments):
+        monkeypatch.setattr(Redo, "_stored", die)
+        return await stored(*arguments)
+
+    monkeypatch.setattr(Redo, "_stored", only_once)
+    async with Journal.open(writer) as journal:
+        with pytest.raises(StorageError, match="is in the replica's log"):
+            await purchases(journal).persist(large)
+    monkeypatch.undo()
+
+    with pytest.raises(JournalFormatError, match="permissions violation"):
+        await Journal.open(reader, read_only=True).__aenter__()
+    async with Journal.open(writer), Journal.open(reader, read_only=True) as reading:
+        assert await purchases(reading).query().run_collect() == large
 
 
 async def test_the_max_payload_of_a_user_counts_too(tmp_path):

@@ -61,6 +61,10 @@ class NoAnswerError(Exception):
         super().__init__(reason)
 
 
+class NotPermittedError(JournalFormatError):
+    """The user may not publish to a subject."""
+
+
 class MessageTooLargeError(StorageError):
     """A message would exceed the `max_payload` of the server, the account or the user, so it was not sent."""
 

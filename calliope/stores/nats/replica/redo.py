@@ -150,6 +150,12 @@ class Redo:
             await mark.warn_of_gap(after, head.first)
         await self.carry_out(head.commit, {})
 
+    def is_divided(self, commit: Commit) -> bool:
+        """Return whether a commit's events need several messages in one stream, so that only some may be stored."""
+        bytes_max = self._publisher.connection.bytes_max
+        additions = list(_additions(_changes_of(commit), dict(commit.first_numbers), bytes_max, in_order=False))
+        return len(additions) > len(commit.first_numbers)
+
     async def _may_lack_effects(self, after: int, head: StoredCommit) -> bool:
         """The mark is often a little behind. A server loses only the end of a stream, so the last effects prove all."""
         with_notes, with_events = head.commit, None  # the head may be incomplete anyway, so any other commit tells more

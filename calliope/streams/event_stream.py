@@ -232,9 +232,10 @@ class EventStream(Generic[E]):
         )
 
     async def restore(self, state_type: TypeForm[S], *, evolve_version: int = 1) -> Restored[S, E]:
-        """Return the newest usable snapshot of this stream together with the events that follow it.
+        """Return the newest usable snapshot of this stream together with one page of records.
 
-        This reads the journal once instead of twice, so both show the same moment.
+        This reads the journal once instead of twice, so both show the same moment. The records begin with the last
+        event that the snapshot includes, so skip that one. Unless the result is `complete`, read on after them.
 
         Args:
             state_type: the class of the state, a union of classes, or the type of plain data, as for `load_snapshot`.

@@ -20,6 +20,7 @@ from calliope.domain.reacting.activity import counted
 from calliope.domain.reacting.outages import is_outage
 from calliope.domain.reacting.own_streams import reserved_name
 from calliope.domain.reacting.program import is_gone, this_program
+from calliope.domain.reacting.workers import LEAVE_SECONDS_MAX
 from calliope.errors import CalliopeError
 from calliope.event import event
 from calliope.flow import Clock
@@ -177,9 +178,13 @@ async def queued(journal: Journal, name: str, clock: Clock) -> AsyncIterator[Tur
     with single_error():
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(turn.renew)
+            seconds = None
             try:
                 yield turn
+            except anyio.get_cancelled_exc_class():
+                seconds = LEAVE_SECONDS_MAX  # the journal completes the deletion without its caller
+                raise
             finally:
                 tasks.cancel_scope.cancel()
-                with anyio.CancelScope(shield=True):
+                with anyio.move_on_after(seconds, shield=True):
                     await turn.leave()

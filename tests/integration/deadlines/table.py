@@ -9,7 +9,7 @@ import anyio
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import Journal, Query
-from calliope.domain import Decider, InMemory, Outbox, Projection, Repository
+from calliope.domain import AtLeastOnce, Decider, InMemory, JournalOffsets, Outbox, Projection, Repository
 from crdts import GCounter
 from replication import Node
 from tests.integration.deadlines.outages import Row, Trial
@@ -114,6 +114,48 @@ of_journal(
 )
 
 
+@row("bookmark", "journal")
+async def _(trial: Trial) -> None:
+    await fill(trial)
+    async with trial.journal() as journal:
+        record = await payments(journal).records().run_first()
+        await trial.cancelled(partial(journal.bookmark, record))
+        assert await journal.records(after=await journal.bookmark(record)).run_collect() == []
+
+
+def after_bookmark(name: str, query: Callable[[Journal], Any]) -> None:
+    @row(name, BOTH)
+    async def _(trial: Trial) -> None:
+        await fill(trial)
+        async with trial.journal() as journal:
+            bookmark = await journal.bookmark(await payments(journal).records().run_first())
+            await payments(journal).persist(Paid(2))
+        async with trial.journal() as journal:
+            later = query(journal)(after=bookmark, event_type=Paid | Registered)
+            await trial.cancelled(later.run_first)
+            assert (await later.run_first()).data == (Paid(2) if trial.keys is None else REGISTERED)
+
+
+after_bookmark("records after a bookmark", lambda j: j.records)
+after_bookmark("live_records after a bookmark", lambda j: j.live_records)
+
+
+@row("a projection that has the turn", "journal")
+async def _(trial: Trial) -> None:
+    await fill(trial)
+    async with trial.journal() as journal:
+        seen: list[int] = []
+        projection = Projection("payments", journal, AtLeastOnce(seen, JournalOffsets(journal)))
+        projection.on(Paid)(lambda record, view: view.append(record.data.cents))
+        async with trial.deadline(), projection.running():
+            await projection.wait_for(1)
+            await trial.outage()
+            await anyio.sleep_forever()
+        await payments(journal).persist(Paid(2))
+        await projection.catch_up()
+        assert seen == [1, 2]
+
+
 @row("add_async", "keys", needs_asyncio=True)
 async def _(trial: Trial) -> None:
     outbox, engine = Outbox(Registered, keys=trial.keys), create_async_engine(f"sqlite+aiosqlite:///{trial.file}")
@@ -136,8 +178,8 @@ async def _(trial: Trial) -> None:
     await engine.dispose()
 
 
-async def count(node: Node) -> None:
-    await node.replicator.update("visits", GCounter, GCounter.increment, request_id=ONCE, timeout=600)
+async def count(node: Node, **options: Any) -> None:
+    await node.replicator.update("visits", GCounter, GCounter.increment, request_id=ONCE, timeout=600, **options)
 
 
 @row("update", "journal")
@@ -146,6 +188,27 @@ async def _(trial: Trial) -> None:
         await trial.cancelled(partial(count, node))
         await count(node)
         assert (await node.replicator.get("visits", GCounter)).value == 1
+
+
+@row("update with expires_after", "journal")
+async def _(trial: Trial) -> None:
+    async with trial.node() as node:
+        await trial.cancelled(partial(count, node, expires_after=3600))
+        await count(node, expires_after=3600)
+        assert (await node.replicator.get("visits", GCounter)).value == 1
+        assert await node.replicator.expiry("visits") is not None
+
+
+@row("expiry", "journal")
+async def _(trial: Trial) -> None:
+    async with trial.node() as node:
+        await count(node, expires_after=3600)
+    async with trial.node() as node:
+        async with trial.deadline():
+            await trial.outage()
+            await node.replicator.expiry("visits")
+            await anyio.sleep_forever()  # the node may have answered from memory
+        assert await node.replicator.expiry("visits") is not None
 
 
 def of_block(name: str, roles: str, opened: Callable[[Trial], Any], body: Callable[[Any], Awaitable[object]]) -> None:

@@ -29,6 +29,7 @@ WRITERS = {
     "write_bookmarks": ["bookmarks-1.db.gz"],
     "write_differences": ["differences-1.json"],
     "write_documents 1": ["documents-1.db.gz", "node-documents-1.db.gz"],
+    "write_fact_parts": ["fact-parts-1/nats.tar.gz"],
     "write_files": ["files-1.tar.gz"],
     "write_hub_backup": ["hub-backup-1.tar.gz"],
     "write_json_documents": ["json-documents-1.json"],
@@ -66,6 +67,7 @@ def run_writers(release: Path, target: Path) -> None:
         python("-m", *f"tests.data.stored.{command}".split())
         for name in names:
             if (written := (release / "tests/data/stored" / name).read_bytes()) != (STORED / name).read_bytes():
+                (target / name).parent.mkdir(exist_ok=True)
                 (target / name).write_bytes(written)
     (target / "messages.json").write_bytes(python("-c", MESSAGES))
 

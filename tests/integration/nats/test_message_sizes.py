@@ -23,7 +23,7 @@ from calliope.testing.log_entries import events
 from calliope.testing.requests import append_of
 from tests.data.stored.write_fact_parts import FACTS
 from tests.helpers import nats
-from tests.helpers.samples import STORED
+from tests.helpers.samples import for_each_sample
 from tests.integration.journals.sample_journals import nats_urls
 from tests.integration.nats.growing import GROWING, LIMIT, Sold, content, sales
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked
@@ -213,8 +213,9 @@ async def test_the_next_process_completes_a_fact_whose_parts_are_stored_only(url
         assert await later.remembered() == {"fact": content(2 * LIMIT)}
 
 
-async def test_the_stored_sample_of_a_fact_in_parts_is_read_and_replaced(tmp_path):
-    with nats_urls(STORED / "fact-parts-1", tmp_path) as (url, _):
+@for_each_sample("fact-parts-1")
+async def test_the_stored_sample_of_a_fact_in_parts_is_read_and_replaced(sample, tmp_path):
+    with nats_urls(sample, tmp_path) as (url, _):
         async with aclosing(await NatsStore.open(url)) as store:
             assert (await store.remembered(), len(await parts_of_facts(store))) == (FACTS, 3)
             await store.remember("large", b"now small")

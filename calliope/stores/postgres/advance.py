@@ -1,15 +1,14 @@
 """`Advance`: what became visible after a commit of this process or another one."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from calliope.errors import CorruptRecordError
 from calliope.stores.postgres.reading.reader import PostgresReader
+from calliope.stores.postgres.reading.statements import FOREIGN_RECORDS_MAX
 from calliope.stores.postgres.replica.log import StoredLog
 from calliope.stores.record import StoredRecord
 from calliope.stores.versioned import LogEntry
-
-FOREIGN_RECORDS_MAX = 1_024
-"""The maximum number of records of other processes that go into the tail at once; beyond that, readers read pages."""
 
 
 @dataclass(slots=True)
@@ -44,11 +43,14 @@ class Advance:
         )
 
 
-def advanced(reader: PostgresReader, known: int, head: int) -> Advance:
-    """Return the records of other processes after a position, up to the head; only the head if there are too many."""
+def advanced(reader: PostgresReader, known: int, head: int, read: Sequence[StoredRecord] = ()) -> Advance:
+    """Return the records of other processes after a position, up to the head; only the head if there are too many.
+
+    `read` are the first of these records, if the caller has them already.
+    """
     if head - known > FOREIGN_RECORDS_MAX:
         return Advance([], jumped_to=head)
-    records: list[StoredRecord] = []
+    records = list(read)
     try:
         while known + len(records) < head:
             records += reader.log(known + len(records), head - known - len(records))

@@ -19,6 +19,7 @@ from weakref import WeakSet
 
 from calliope.stores.notes import EPOCHS_ID
 from calliope.stores.postgres.client.rows import fetched
+from calliope.stores.postgres.reading.marks import Mark
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.record import StoredRecord, decode_plain
 
@@ -28,15 +29,8 @@ MARKS_MAX = 16_384
 FIRST_MARKS_MAX = 256
 """The number of earlier writes that are marked when a journal opens."""
 
-Mark = tuple[int, int, int]
-"""Position, sequence number and timestamp of an event. Together they distinguish it from a successor."""
-
 _POSITION: Final = 0
 
-_NEWEST = (
-    'SELECT position, sequence_number, "timestamp" FROM event WHERE position > %(after)s AND position <= %(head)s'
-    " ORDER BY position DESC LIMIT %(limit)s"
-)
 _ROW_AT = (
     'SELECT position, sequence_number, "timestamp", event_count FROM event WHERE position >= %(position)s'
     " ORDER BY position LIMIT 1"
@@ -60,7 +54,7 @@ class PostgresHistory:
 
     def __init__(self, reader: PostgresReader, head: int) -> None:
         self.losses: list[int] = []
-        self._marks = deque(_newest(reader, 0, head, FIRST_MARKS_MAX), MARKS_MAX)
+        self._marks = deque(reader.marks.newest(0, head, FIRST_MARKS_MAX), MARKS_MAX)
         self._head = self._first_head = head  # only a restore lets a new epoch begin before the first head
         self._epochs = _epochs(reader)
         self._compared = WeakSet([reader])
@@ -88,6 +82,12 @@ class PostgresHistory:
                 self._compared.add(reader)
         return len(self.losses)
 
+    def prepare(self, reader: PostgresReader) -> int:
+        """Like `compare`. Also let the reader's next pages bring the marks that `mark_through` will need."""
+        losses = self.compare(reader)
+        reader.marks.marked = self._head
+        return losses
+
     def left_of(self, position: int, losses: int) -> int:
         """Return the last position that is left of one that was read after that many losses."""
         return min([position, *self.losses[losses:]])
@@ -101,7 +101,7 @@ class PostgresHistory:
     def mark_through(self, reader: PostgresReader, head: int, losses: int) -> None:
         """Remember the writes up to a position without reading their payloads."""
         if self.compare(reader) == losses and head > self._head:  # a standby may have caught up during the read
-            self._add(_newest(reader, self._head, head, MARKS_MAX), head, losses)
+            self._add(reader.marks.newest(self._head, head, MARKS_MAX), head, losses)
 
     def _add(self, marks: list[Mark], head: int, losses: int) -> None:
         with self._lock:
@@ -114,10 +114,6 @@ class PostgresHistory:
             self._marks.pop()
         self._head, self._first_head = position, min(self._first_head, position)
         self.losses.append(position)
-
-
-def _newest(reader: PostgresReader, after: int, head: int, limit: int) -> list[Mark]:
-    return list(reversed(fetched(reader.connection, _NEWEST, {"after": after, "head": head, "limit": limit})))
 
 
 def _epochs(reader: PostgresReader) -> dict[int, int]:
@@ -134,7 +130,7 @@ def _last_position_left(reader: PostgresReader, marks: list[Mark], head: int) ->
     if first_lost and fetched(reader.connection, _REPLICATED_AT, {"position": marks[first_lost - 1][_POSITION]}):
         # That event may have arrived again, so it proves nothing about the earlier ones.
         after, last = marks[0][_POSITION] - 1, marks[first_lost - 1][_POSITION]
-        rows = _newest(reader, after, last, MARKS_MAX)
+        rows = reader.marks.newest(after, last, MARKS_MAX)
         suspects = (index for index in range(first_lost) if not _is_among(marks[index], rows))
         first_lost = next((index for index in suspects if is_lost(marks[index])), first_lost)
     if first_lost == len(marks):

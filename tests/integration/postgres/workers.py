@@ -1,0 +1,54 @@
+"""Several stores on one journal, as the workers of a service have them, and sessions that make them wait."""
+
+from collections.abc import AsyncIterator, Awaitable, Iterator
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
+
+from calliope.errors import CalliopeError
+from calliope.stores.postgres import PostgresStore
+from calliope.stores.postgres.client.address import PostgresAddress
+from calliope.stores.postgres.client.rows import Connection
+from tests.helpers.postgres import new_schema
+from tests.helpers.waiting import until
+from tests.integration.postgres import statements
+
+
+@asynccontextmanager
+async def stores(*urls: str, durable: bool = True) -> AsyncIterator[list[PostgresStore]]:
+    async with AsyncExitStack() as stack:
+        yield [
+            await stack.enter_async_context(aclosing(await PostgresStore.open(url, durable=durable))) for url in urls
+        ]
+
+
+@contextmanager
+def holding_the_row(url: str, statement: str = "SELECT FROM journal FOR UPDATE") -> Iterator[Connection]:
+    """Keep the journal's row, or another lock, in a session that is no writer."""
+    with PostgresAddress.parse(url).connect() as session, session.transaction():
+        session.execute("SET LOCAL lock_timeout = 0")  # a listener may hold a lock for a moment
+        session.execute(statement.encode())
+        yield session
+
+
+async def waiters(url: str, count: int) -> None:
+    """Wait until so many sessions of the server wait for locks."""
+    with PostgresAddress.parse(url).connect() as session:
+        await until(lambda: session.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone() == (count,))
+
+
+async def outcome_of(call: Awaitable[object], outcomes: list[object]) -> None:
+    """Add the result or the error of a call to a list."""
+    try:
+        outcomes.append(await call)
+    except (CalliopeError, ValueError) as error:
+        outcomes.append(error)
+
+
+def role_with_all_rights(url: str) -> tuple[str, str]:
+    """Create a role that may use the journal's present tables, but is no owner. Return its name and its URL."""
+    role, schema = new_schema(), PostgresAddress.parse(url).schema
+    statements.of(
+        url,
+        f"CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {schema} TO {role};"
+        f" GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {role}",
+    )
+    return role, f"{url}&user={role}"

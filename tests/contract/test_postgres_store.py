@@ -7,6 +7,8 @@ import pytest
 
 from calliope.errors import EventsRemovedError
 from calliope.stores.postgres import PostgresStore, bases
+from calliope.stores.postgres.group_commit.protocol import GroupCommit
+from calliope.stores.postgres.writing.transactions import Transactions
 from calliope.stores.record import Selection
 from calliope.testing import (
     ConditionalStoreContract,
@@ -16,6 +18,7 @@ from calliope.testing import (
     SearchingStoreContract,
 )
 from calliope.testing.log_entries import whole_log
+from calliope.testing.requests import append_of
 from tests.contract.deleted_states import DurablyDeletesStates
 from tests.contract.long_versions import COUNT, LongVersionsContract, WithLowThreshold, entry
 from tests.helpers.event_loops import trio_only_in_soak
@@ -127,3 +130,21 @@ class TestPostgresStoreBehindPooler(TestPostgresStore):
     def _a_schema_for_each_folder(self, pooled_url: str):
         self._url = pooled_url
         self._schemas = {}
+
+
+@pytest.mark.event_loops("asyncio")
+class TestPostgresStoreWithGroupCommit(TestPostgresStore):
+    """The writer makes an offer of each batch that can be one, as if other processes wrote all the time."""
+
+    @pytest.fixture(autouse=True)
+    def _a_schema_for_each_folder(self, postgres_url: str, monkeypatch: pytest.MonkeyPatch):
+        self._url = f"{postgres_url}{'&' if '?' in postgres_url else '?'}group_commit=yes"
+        self._schemas = {}
+        note_commit = GroupCommit.note_commit
+        monkeypatch.setattr(GroupCommit, "note_commit", lambda *call, **_: note_commit(*call, others_wrote=True))
+        monkeypatch.setattr(Transactions, "foreseen", lambda *_: None)
+
+    async def test_its_appends_are_offers(self, store: PostgresStore, monkeypatch: pytest.MonkeyPatch) -> None:
+        await store.append(append_of("a"))
+        monkeypatch.delattr(Transactions, "prepared")  # the usual way
+        assert [record.position for record in await store.append(append_of("b"))] == [2]

@@ -88,6 +88,11 @@ class PostgresHistory:
         reader.marks.marked = self._head
         return losses
 
+    @property
+    def marked(self) -> int:
+        """The position up to which writes are marked."""
+        return self._head
+
     def left_of(self, position: int, losses: int) -> int:
         """Return the last position that is left of one that was read after that many losses."""
         return min([position, *self.losses[losses:]])

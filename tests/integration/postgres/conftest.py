@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from calliope.stores.postgres.group_commit.protocol import GroupCommit
 from tests.helpers.postgres import OwnServer, new_schema, own_server, url_of_schema
 from tests.integration.postgres.statements import PATIENCE_SECONDS
 
@@ -18,3 +19,17 @@ def running() -> Iterator[OwnServer]:
 @pytest.fixture
 def url(running: OwnServer) -> str:
     return f"{url_of_schema(running.url, new_schema())}&timeout={PATIENCE_SECONDS:g}"
+
+
+@pytest.fixture
+def offers(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
+    """For each offer of group commit that got an answer, whether it was written."""
+    offers, commit = list[bool](), GroupCommit.commit
+
+    def commit_and_note(*arguments):
+        outcome = commit(*arguments)
+        offers.append(bool(outcome.records))
+        return outcome
+
+    monkeypatch.setattr(GroupCommit, "commit", commit_and_note)
+    return offers

@@ -31,7 +31,14 @@ from tests.helpers.postgres import url_of_schema
 from tests.helpers.waiting import until
 from tests.integration.postgres import statements
 from tests.integration.postgres.databases import database
-from tests.integration.postgres.workers import holding_the_row, outcome_of, role_with_all_rights, stores, waiters
+from tests.integration.postgres.workers import (
+    holding_the_row,
+    outcome_of,
+    role_with_all_rights,
+    stores,
+    waiters,
+    warnings_in,
+)
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -76,10 +83,6 @@ async def stream_ids(store):
     return [record.stream_id for record in await everything(store)]
 
 
-def warnings(caplog):
-    return [record.getMessage() for record in caplog.records if record.name.startswith("calliope")]
-
-
 async def test_writers_get_the_lock_in_the_order_in_which_they_asked(url, patient):
     async with stores(*[url] * 8) as workers, anyio.create_task_group() as tasks:
         with holding_the_row(url):
@@ -98,7 +101,7 @@ async def test_a_silent_holder_is_ended_and_named_and_its_write_is_stored_once(u
             await other.append(append_of("other"))
         assert await stream_ids(other) == ["other", "frozen"]
         assert outcomes == [(await everything(other))[1:]]
-    (warning,) = warnings(caplog)
+    (warning,) = warnings_in(caplog)
     assert f"ended session {session} (role postgres, application calliope" in warning
 
 
@@ -118,7 +121,7 @@ async def test_a_slow_holder_is_left_alone_while_no_writer_of_its_journal_waits(
         async with frozen_with_the_lock(slow, outcomes, monkeypatch):
             with holding_the_row(elsewhere), pytest.raises(JournalBusyError):
                 await other.append(append_of("other"))  # it looks five times
-        assert (await stream_ids(slow), slow.reconnections, warnings(caplog)) == (["frozen"], 0, [])
+        assert (await stream_ids(slow), slow.reconnections, warnings_in(caplog)) == (["frozen"], 0, [])
 
 
 async def test_a_writer_that_was_ended_gets_more_time_when_it_repeats_its_batch(url, impatient, monkeypatch):
@@ -195,7 +198,7 @@ async def test_a_role_without_the_rights_for_the_queue_writes_and_gives_up_as_us
                 await store.append(append_of("a"))
             with holding_the_row(url), pytest.raises(JournalBusyError):
                 await workers[0].append(append_of("a"))
-            assert (await stream_ids(workers[0]), warnings(caplog)) == (["a"] * 5, [])
+            assert (await stream_ids(workers[0]), warnings_in(caplog)) == (["a"] * 5, [])
 
 
 @contextmanager

@@ -1,12 +1,16 @@
 """Several stores on one journal, as the workers of a service have them, and sessions that make them wait."""
 
-from collections.abc import AsyncIterator, Awaitable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
+
+import anyio
+import pytest
 
 from calliope.errors import CalliopeError
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.rows import Connection
+from calliope.testing.requests import append_of
 from tests.helpers.postgres import new_schema
 from tests.helpers.waiting import until
 from tests.integration.postgres import statements
@@ -18,6 +22,15 @@ async def stores(*urls: str, durable: bool = True) -> AsyncIterator[list[Postgre
         yield [
             await stack.enter_async_context(aclosing(await PostgresStore.open(url, durable=durable))) for url in urls
         ]
+
+
+@asynccontextmanager
+async def fleet(*urls: str, durable: bool = True) -> AsyncIterator[list[PostgresStore]]:
+    """Yield stores that have seen each other write: each has added three events to the stream "warm"."""
+    async with stores(*urls, durable=durable) as workers:
+        for store in workers * 3:
+            await store.append(append_of("warm"))
+        yield workers
 
 
 @contextmanager
@@ -32,7 +45,7 @@ def holding_the_row(url: str, statement: str = "SELECT FROM journal FOR UPDATE")
 async def waiters(url: str, count: int) -> None:
     """Wait until so many sessions of the server wait for locks."""
     with PostgresAddress.parse(url).connect() as session:
-        await until(lambda: session.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchone() == (count,))
+        await until(lambda: _waiters(session) == count)
 
 
 async def outcome_of(call: Awaitable[object], outcomes: list[object]) -> None:
@@ -41,6 +54,28 @@ async def outcome_of(call: Awaitable[object], outcomes: list[object]) -> None:
         outcomes.append(await call)
     except (CalliopeError, ValueError) as error:
         outcomes.append(error)
+
+
+async def in_one_queue(
+    url: str, calls: Sequence[Awaitable[object]], meanwhile: Callable[[], object] = lambda: None
+) -> list[object]:
+    """Let calls join the queue for the lock one after another, and then let them all go. Return their outcomes."""
+    outcomes: list[list[object]] = [[] for _ in calls]
+    async with anyio.create_task_group() as tasks:
+        with holding_the_row(url) as session:
+            for count, (call, outcome) in enumerate(zip(calls, outcomes, strict=True), 1):
+                tasks.start_soon(outcome_of, call, outcome)
+                await until(lambda count=count: _waiters(session) + sum(map(len, outcomes)) == count)
+            meanwhile()
+    return [outcome for (outcome,) in outcomes]
+
+
+def warnings_in(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [record.getMessage() for record in caplog.records if record.name.startswith("calliope")]
+
+
+def _waiters(session: Connection) -> int:
+    return session.execute("SELECT count(*) FROM pg_locks WHERE NOT granted").fetchall()[0][0]
 
 
 def role_with_all_rights(url: str) -> tuple[str, str]:

@@ -6,9 +6,13 @@ beforehand, as columns, so only the server and asyncpg are timed.
 
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 
 import asyncpg
+
+from benchmarks.helpers.fleet import Call
+from benchmarks.helpers.ordering import PAYLOAD
 
 Columns = tuple[list[object], ...]
 
@@ -78,6 +82,23 @@ async def append_alone(url: str, ready: Sequence[Columns]) -> float:
         for row in rows:
             await insert.fetch(*row)
         return len(rows) / (time.perf_counter() - began)
+    finally:
+        await connection.close()
+
+
+@asynccontextmanager
+async def inserting(url: str, schema: str) -> AsyncIterator[Call]:
+    """Open a worker that inserts each row in a transaction of its own. A sequence gives the positions."""
+    connection = await asyncpg.connect(url)
+    try:
+        await connection.execute(
+            f"CREATE TABLE IF NOT EXISTS {schema}.event {_TABLE.replace('bigint', 'bigserial', 1)}"
+        )
+        insert = await connection.prepare(
+            f"INSERT INTO {schema}.event VALUES (DEFAULT, $1, $2, 1, 1, NULL, $3, '', $4, 77773)"
+        )
+        stream = secrets.randbits(62)
+        yield lambda number: insert.fetch(stream, number, time.time_ns() // 1_000, PAYLOAD)
     finally:
         await connection.close()
 

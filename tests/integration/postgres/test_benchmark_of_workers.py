@@ -1,0 +1,24 @@
+"""The benchmark of many workers, at a tiny size."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.integration.crashes.watched_syncs import CAN_WATCH
+from tests.integration.postgres.statements import PATIENCE_SECONDS
+
+pytestmark = [pytest.mark.soak, pytest.mark.skipif(not CAN_WATCH, reason="needs Linux and a C compiler")]
+
+
+def test_it_delays_the_server_and_reports_speeds_and_waits():
+    sizes = ["--workers", "3", "--processes", "2", "--seconds", "1", "--rounds", "1", "--round-trip=3", "--sync=20"]
+    command = [sys.executable, "-m", "benchmarks.many_workers", *sizes]
+    text = subprocess.check_output(command, cwd=Path(__file__).parents[3], text=True, timeout=PATIENCE_SECONDS)
+    trip, commit = map(float, re.findall(r"([\d.]+) ms", text)[:2])
+    assert trip >= 2.5
+    assert commit >= 22.5
+    assert text.count("calliope: persist") == text.count("calliope: Repository.execute") == 2
+    assert text.count("the longest wait") == 2

@@ -45,10 +45,16 @@ async def commanding(url: str, schema: str) -> AsyncIterator[Call]:
         yield partial(orders.execute, f"order-{secrets.token_hex(8)}")
 
 
+def _with_group_commit(system: System, url: str, schema: str) -> AbstractAsyncContextManager[Call]:
+    return system(f"{url}?group_commit=yes", schema)
+
+
 def _systems() -> dict[str, dict[str, System]]:
     """Return the contenders of each workload by their names, ours first."""
     events: dict[str, System] = {"calliope: persist": persisting}
     commands: dict[str, System] = {"calliope: Repository.execute": commanding}
+    events["calliope: the same, group_commit=yes"] = partial(_with_group_commit, persisting)
+    commands["calliope: the same, group_commit=yes"] = partial(_with_group_commit, commanding)
     if RAW is not None:
         events["asyncpg: INSERT … VALUES"] = RAW.inserting
     if PEER is not None:

@@ -21,4 +21,5 @@ def test_it_delays_the_server_and_reports_speeds_and_waits():
     assert trip >= 2.5
     assert commit >= 22.5
     assert text.count("calliope: persist") == text.count("calliope: Repository.execute") == 2
+    assert text.count("group_commit=yes") == 4
     assert text.count("the longest wait") == 2

@@ -6,16 +6,18 @@ their victims, but not the races. Set CALLIOPE_TEST_SEED to try another story.
 
 import asyncio
 import os
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from time import monotonic
 
 import pytest
 from psycopg.conninfo import conninfo_to_dict
 
 from tests.helpers.pgbouncer import pgbouncer
 from tests.helpers.scale import scaled
+from tests.helpers.waiting import eventually
 from tests.integration.fleets.checks import Audit
 from tests.integration.fleets.faults import Faults
 from tests.integration.fleets.fleet import Fleet, Kind, running_fleet
@@ -82,3 +84,38 @@ def test_workers_of_this_release_and_the_last_one(old, seed, tmp_path):
 @pytest.mark.release_check
 def test_workers_behind_pgbouncer(seed, tmp_path):
     live_through_faults([USUAL] * 5, seed, tmp_path, is_pooled=True)
+
+
+# Group commit
+
+SHARING = Kind(parameters="group_commit=yes")
+
+# Subtransactions give the rows of one commit different values of `xmin`, but they have one time of commit.
+_COMMITS = "SELECT position, pg_xact_commit_timestamp(xmin) FROM calliope.event"
+
+
+def wait_for_shared_commits(fleet: Fleet, servers: Servers) -> None:
+    """Return when each worker with the parameter has shared a commit. Otherwise the usual way could hide a fault."""
+    now = monotonic()
+    wanted = {worker.name for worker in fleet.workers if worker.kind.parameters == SHARING.parameters}
+
+    def check() -> None:
+        writes = [write for notes in fleet.ledgers() for write in notes.writes.values() if write.began > now]
+        commits, writers = dict(servers.sql(_COMMITS)), defaultdict(set)
+        for write in writes:
+            if write.parts and write.outcome == "acknowledged":
+                last_position, _ = write.answers[-1].places[-1]  # the events of one call can share a row
+                if last_position in commits:
+                    writers[commits[last_position]].add(write.worker)
+        sharing = set().union(*[names for names in writers.values() if len(names) > 1])
+        assert sharing == wanted, f"in {len(writers)} commits, the workers {sorted(sharing)} have shared one"
+
+    eventually(check)
+
+
+def test_group_commit_beside_workers_without_it(old, seed, tmp_path):
+    live_through_faults([*[SHARING] * 5, USUAL, old], seed, tmp_path, when_healthy=wait_for_shared_commits)
+
+
+def test_group_commit_behind_pgbouncer(seed, tmp_path):
+    live_through_faults([SHARING] * 5, seed, tmp_path, is_pooled=True, when_healthy=wait_for_shared_commits)

@@ -30,9 +30,16 @@ from tests.helpers.waiting import block_until
 PATIENCE_SECONDS = 120.0
 """How long a server may take to start before it counts as stuck."""
 
+CENTRE = "domain: centre"
+"""The `jetstream` of a server for `own_leaf`."""
+
+ACCEPTS_LEAVES = 'leafnodes { listen: "127.0.0.1:-1" }\n'
+"""The `more` of a server for `own_leaf`."""
+
 _PORTS = range(15_000, 31_000)
 _POLL_SECONDS = 0.02
 _ATTEMPTS = 20
+_RELOADED = "Reloaded server configuration"
 
 
 class PortTakenError(Exception):
@@ -80,8 +87,13 @@ def own_server(
 
 
 @contextmanager
-def own_cluster(size: int = 3, *, may_be_cut: bool = False, account_bytes: int = 0) -> Iterator["OwnCluster"]:
-    """Yield a new cluster of servers that has elected a leader. With `may_be_cut`, its routes pass through proxies."""
+def own_cluster(
+    size: int = 3, *, may_be_cut: bool = False, account_bytes: int = 0, for_leaves: bool = False
+) -> Iterator["OwnCluster"]:
+    """Yield a new cluster of servers that has elected a leader.
+
+    With `may_be_cut`, its routes pass through proxies. With `for_leaves`, `own_leaf` can connect to each server.
+    """
     proxies: list[Switchboard] = []
 
     def prepare(folder: Path) -> list[OwnServer]:
@@ -90,13 +102,16 @@ def own_cluster(size: int = 3, *, may_be_cut: bool = False, account_bytes: int =
         for proxy, route in zip(proxies, routes, strict=False):
             proxy.target = route
         dialled = [proxy.address for proxy in proxies] or routes
+        domain, leaves = (CENTRE, ACCEPTS_LEAVES) if for_leaves else ("", "")
         servers = [
             OwnServer(
                 folder / f"server-{number}",
                 ports[number],
                 ports[size + number],
                 {},
-                _jetstream(folder / f"server-{number}", "") + _cluster(routes[number], dialled[number], dialled),
+                _jetstream(folder / f"server-{number}", domain)
+                + _cluster(routes[number], dialled[number], dialled)
+                + leaves,
             )
             for number in range(size)
         ]
@@ -109,6 +124,22 @@ def own_cluster(size: int = 3, *, may_be_cut: bool = False, account_bytes: int =
         cluster = OwnCluster(stack.enter_context(_running(prepare)), proxies)
         cluster.wait_until_led()
         yield cluster
+
+
+@contextmanager
+def own_leaf(centre: "OwnServer", *, more: str = "", account_bytes: int = 0) -> Iterator["OwnServer"]:
+    """Yield a new leaf node without JetStream, whose clients use that of a central server. See `own_server`."""
+    _wait_until(lambda: _port_for_leaves(centre) > 0, f"{centre.name} accepts no leaf nodes", centre)
+    limits = f"limits {{max_payload: {account_bytes or -1}}}"
+    lines = f"""{more}
+        accounts {{ shop {{ users: [{{user: ada, password: x}}], {limits} }} }}
+        no_auth_user: ada
+        default_js_domain {{ shop: centre }}
+        leafnodes {{ remotes: [{{ url: "nats://127.0.0.1:{_port_for_leaves(centre)}", account: shop }}] }}
+    """
+    with own_server(jetstream=None, more=lines, name=f"leaf-{secrets.token_hex(4)}") as leaf:
+        _wait_until(lambda: "$JS.centre.API" in json.dumps(leaf.monitored("leafz?subs=1")), "no link", leaf, centre)
+        yield leaf
 
 
 def url_of_journal(url: str, journal: str, **parameters: object) -> str:
@@ -162,6 +193,15 @@ class OwnServer:
             others = self._configuration.read_text().partition("no_auth_user")[0]
             account = f"jetstream: enabled, users: [{{user: ada, password: x}}], limits {{max_payload: {max_payload}}}"
             self._configuration.write_text(f"{others}no_auth_user: ada\naccounts {{ shop {{ {account} }} }}\n")
+
+    def reload(self, old: str, new: str) -> None:
+        """Replace a text in the configuration, and wait until the running server has applied that."""
+        assert self._process is not None, f"{self.name} is down"
+        configuration, before = self._configuration.read_text(), self.logged(_RELOADED)
+        assert old in configuration
+        self._configuration.write_text(configuration.replace(old, new))
+        self._process.send_signal(signal.SIGHUP)
+        _wait_until(lambda: self.logged(_RELOADED) > before, f"{self.name} does not reload", self)
 
     def start(self) -> None:
         """Start the server with its existing data, and wait until it answers."""
@@ -245,6 +285,10 @@ class OwnServer:
         """Return the end of the server's output."""
         return self._log.read_text(errors="replace")[-4_000:]
 
+    def logged(self, words: str) -> int:
+        """Return how often the server's output has some words."""
+        return self._log.read_text(errors="replace").count(words)
+
     def _is_there(self) -> bool:
         try:
             with socket.create_connection(("127.0.0.1", self._port), timeout=10) as connection:
@@ -316,6 +360,10 @@ class OwnCluster:
     def _leads(self, server: OwnServer, stream: str) -> bool:
         seen = _stream_seen_by(server, stream)
         return seen is not None and bool(seen["cluster"].get("leader") == server.name)
+
+
+def _port_for_leaves(server: OwnServer) -> int:
+    return int((server.monitored("varz") or {}).get("leaf", {}).get("port", 0))
 
 
 def _stream_seen_by(server: OwnServer, stream: str) -> Any:

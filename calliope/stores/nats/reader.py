@@ -15,13 +15,12 @@ from dataclasses import replace
 from calliope.errors import CorruptRecordError, EventsRemovedError
 from calliope.stores.nats.arrivals import Arrivals
 from calliope.stores.nats.events import NatsEvents
-from calliope.stores.nats.listing import KINDS
 from calliope.stores.nats.log import Raw
 from calliope.stores.nats.message import Message, MessageRows, position_of, sequence_of
 from calliope.stores.nats.removed.gaps import block_of
 from calliope.stores.nats.searching.backwards import BackwardSearch
 from calliope.stores.nats.searching.summaries import NatsSummaries
-from calliope.stores.nats.subjects import NatsSubjects
+from calliope.stores.nats.subjects import KINDS, NatsSubjects
 from calliope.stores.protocol import Page, StreamKind, StreamSummary
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.rows.event_rows import LAST_NUMBER, LAST_POSITION, PAYLOADS, Row

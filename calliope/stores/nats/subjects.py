@@ -39,6 +39,8 @@ from itertools import chain
 
 from calliope.stores.record import StreamKind
 
+KINDS: tuple[StreamKind, ...] = ("plain", "replicated")
+
 TOKEN_CHARACTERS = 4
 """The number of characters of a stream id in one token."""
 

@@ -134,3 +134,68 @@ GROWING = [
     facts,
     snapshots,
 ]
+
+
+async def many_plain_events(journal: Journal) -> Check:
+    sold = [Sold(content(1_000))] * 900
+    await journal.event_stream("many", Sold).persist(sold, event_id="many")
+    return has_events(lambda journal: journal.event_stream("many", Sold), sold)
+
+
+async def many_replicated_events(journal: Journal) -> Check:
+    sold = [Sold(content(1_000))] * 900
+    await sales(journal, "till", stream_id="shared").persist(sold)
+    return has_events(lambda journal: sales(journal, "reader", stream_id="shared"), sold)
+
+
+LARGE_SIZES = [760 * 1024, 760 * 1024 + 1, 900_000, 1024 * 1024 - 600, 1_900_000]
+
+
+async def large_states(journal: Journal) -> Check:
+    saved = [StoredState(f"large-{size}".ljust(500, "."), "T" * 250, content(size)) for size in LARGE_SIZES]
+    await journal.store.save_states(saved)
+
+    async def check(journal: Journal) -> None:
+        assert [await journal.store.load_state(state.key) for state in saved] == saved
+
+    return check
+
+
+async def large_facts(journal: Journal) -> Check:
+    saved = {f"large-{size}": content(size) for size in LARGE_SIZES}
+    for name, fact in saved.items():
+        await journal.store.remember(name, fact)
+
+    async def check(journal: Journal) -> None:
+        assert saved.items() <= (await journal.store.remembered()).items()
+
+    return check
+
+
+async def large_snapshots(journal: Journal) -> Check:
+    saved = [snapshot_of(f"large-{size}", 1, content(size)) for size in LARGE_SIZES]
+    for snapshot in saved:
+        await journal.store.save_snapshot(snapshot)
+
+    async def check(journal: Journal) -> None:
+        assert [await journal.store.load_snapshot(each.snapshot_id, through=1) for each in saved] == saved
+
+    return check
+
+
+async def large_versions(journal: Journal) -> Check:
+    """The versions of these writers need about 900 kB together."""
+    observed = VersionVector({f"{number:0100}": 1 for number in range(1_450)})
+    for number in range(6):
+        till = sales(journal, f"till-{number}", stream_id="crowded")
+        till.observe(observed)
+        await till.persist(Sold())
+
+    async def check(journal: Journal) -> None:
+        assert len(await journal.store.stream_version("crowded")) == 6
+
+    return check
+
+
+NEAR_A_MIB = [many_plain_events, many_replicated_events, large_states, large_facts, large_snapshots, large_versions]
+"""Writes that would fit into a message of 1 MiB, but not in base64."""

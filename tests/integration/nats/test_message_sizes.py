@@ -13,6 +13,7 @@ import pytest
 from calliope import Journal
 from calliope.errors import CorruptJournalError, StorageError
 from calliope.stores.nats import NatsStore
+from calliope.stores.nats.client import connection
 from calliope.stores.nats.replica.parts import read_parts, store_parts
 from calliope.stores.nats.replica.redo import Redo
 from calliope.stores.nats.streams import subjects_of
@@ -21,6 +22,7 @@ from calliope.stores.versioned import Item, log_entry
 from calliope.testing.everything import everything
 from calliope.testing.log_entries import events
 from calliope.testing.requests import append_of
+from crdts import VersionVector
 from tests.data.stored.write_fact_parts import FACTS
 from tests.helpers import nats
 from tests.helpers.samples import for_each_sample
@@ -274,6 +276,52 @@ async def test_a_commit_that_a_lowered_limit_cannot_complete_leaves_the_journal_
             await replicated_event(journal, 2)
             found = await sales(journal, "reader").query().run_collect()
             assert [len(each.receipt) for each in found] == [1, 2 * LIMIT, 2]
+
+
+@pytest.mark.parametrize("write", [plain_event, replicated_event, received_event])
+async def test_a_refused_write_succeeds_after_a_reload_has_raised_the_limit(write, monkeypatch):
+    monkeypatch.setattr(connection, "LIMIT_SECONDS", 0.0)
+    monkeypatch.setattr(connection, "LIMIT_FACTOR", 0)
+    with nats.own_server(account_bytes=LIMIT) as server:
+        async with Journal.open(f"{server.url}/shop") as journal:
+            with pytest.raises(StorageError, match=NAMES_THE_LIMIT):
+                await write(journal, 2 * LIMIT)
+            assert journal.store._connection.number == 1
+            server.reload(f"max_payload: {LIMIT}", f"max_payload: {4 * LIMIT}")
+            others = [journal.event_stream(f"other-{number % 9}", Sold).persist(Sold()) for number in range(99)]
+            await asyncio.gather(*others[:50], write(journal, 2 * LIMIT), *others[50:])
+            assert len(await everything(journal.store)) == 100
+
+
+async def test_a_reload_can_raise_the_limit_of_the_server_too():
+    with nats.own_server(more="max_payload: 1MB") as server:
+        async with Journal.open(f"{server.url}/shop") as journal:
+            server.reload("max_payload: 1MB", "max_payload: 2MB")
+            till, sold = sales(journal, "till"), Sold(content(780_000))
+            till.observe(VersionVector({f"{number:0100}": 1 for number in range(3_000)}))
+            await till.persist(sold)
+            assert await sales(journal, "reader").query().run_collect() == [sold]
+
+
+async def test_many_refusals_ask_for_the_limit_once_and_keep_the_connection(running, url, monkeypatch):
+    monkeypatch.setattr(connection, "LIMIT_SECONDS", PATIENCE_SECONDS)
+    async with Journal.open(url) as journal:
+        before = running.monitored("varz")["total_connections"]
+        for _ in range(3):
+            writes = [write(journal, LIMIT) for write in (plain_event, replicated_event) * 5]
+            assert all(isinstance(each, StorageError) for each in await asyncio.gather(*writes, return_exceptions=True))
+        await plain_event(journal, 1)
+        assert (running.monitored("varz")["total_connections"], journal.store._connection.number) == (before + 1, 1)
+
+
+async def test_a_server_that_accepts_no_second_connection_leaves_the_refusal_as_it_is():
+    with nats.own_server(account_bytes=LIMIT, more="max_connections: 9\n") as server:
+        async with Journal.open(f"{server.url}/shop") as journal:
+            server.reload("max_connections: 9", "max_connections: 1")
+            with pytest.raises(StorageError, match=NAMES_THE_LIMIT):
+                await plain_event(journal, LIMIT)
+            await plain_event(journal, 1)
+            assert journal.store._connection.number == 1
 
 
 async def test_a_running_process_follows_the_limit_of_each_new_connection():

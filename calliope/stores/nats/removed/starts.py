@@ -10,11 +10,10 @@ from typing import NamedTuple
 import msgspec
 
 from calliope.errors import CorruptJournalError, EventsRemovedError
-from calliope.stores.nats.listing import KINDS
 from calliope.stores.nats.log import ANSWER_MESSAGES_MAX, NatsLog, Raw
 from calliope.stores.nats.publishing import Publisher
 from calliope.stores.nats.snapshots import NatsSnapshots
-from calliope.stores.nats.subjects import NatsSubjects
+from calliope.stores.nats.subjects import KINDS, NatsSubjects
 from calliope.stores.record import Selection, StreamKind
 
 PREFIXES_MAX = 256

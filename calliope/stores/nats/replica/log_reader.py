@@ -1,10 +1,8 @@
 """`NatsLogReader`: reads the log, the states and the facts of a replica in JetStream."""
 
-from calliope.stores.nats.client.connection import NatsConnection
 from calliope.stores.nats.listing import NatsListing
 from calliope.stores.nats.replica.commits import NatsCommits, StoredCommit
 from calliope.stores.nats.replica.notes import NatsNotes, together
-from calliope.stores.nats.streams import notes_of, subjects_of
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica.log_pages import LOG_PAGE_ENTRIES_MAX, gathered_page
 from calliope.stores.replica_store import LogPage, StoredState
@@ -19,22 +17,13 @@ class NatsLogReader:
     """Implements the reads of `ReplicaStore`. Used in the store's thread.
 
     Args:
-        connection: the connection to the servers.
         commits: the log.
         notes: the notes.
         listing: lists ids.
         subjects: the subjects of the journal.
     """
 
-    def __init__(
-        self,
-        connection: NatsConnection,
-        commits: NatsCommits,
-        notes: NatsNotes,
-        listing: NatsListing,
-        subjects: NatsSubjects,
-    ) -> None:
-        self._connection = connection
+    def __init__(self, commits: NatsCommits, notes: NatsNotes, listing: NatsListing, subjects: NatsSubjects) -> None:
         self._commits = commits
         self._notes = notes
         self._listing = listing
@@ -92,11 +81,11 @@ class NatsLogReader:
 
     async def states(self, prefix: str, after: str, limit: int, *, bodies: bool) -> list[StoredState]:
         """Return states; see `ReplicaStore.states`."""
-        family, name = self._subjects.states, notes_of(self._connection.address.name)
+        family = self._subjects.states
         states: list[StoredState] = []
         while True:  # a listed key may have no state, and callers take a short page for the last one
             wanted = limit - len(states)
-            keys = await self._listing.ids(name, family, family.id_in, prefix, after, wanted)
+            keys = await self._listing.ids(self._listing.notes, family, family.id_in, prefix, after, wanted)
             found = await together([self._notes.state(key, body=bodies) for key in keys])
             states += [state for state in found if state is not None]
             if len(keys) < wanted or len(states) >= limit:
@@ -105,8 +94,8 @@ class NatsLogReader:
 
     async def facts(self) -> dict[str, bytes]:
         """Return all facts."""
-        family, name = self._subjects.facts, notes_of(self._connection.address.name)
-        names = [family.id_in(subject) for subject in await subjects_of(self._connection, name, family.all)]
+        family = self._subjects.facts
+        names = [family.id_in(subject) for subject in await self._listing.notes.matching(family.all)]
         found = await together([self._notes.fact(each) for each in names])
         return {each: fact for each, fact in zip(names, found, strict=True) if fact is not None}
 

@@ -132,7 +132,7 @@ class Redo:
             self._ends.clear()
         changes = _changes_of(commit)
         received = any(entry.log_id != commit.fields.log_id for entry in commit.entries)
-        bytes_max = self._publisher.connection.bytes_max
+        bytes_max = self._publisher.connection.part_bytes_max
         additions = list(_additions(changes, dict(commit.first_numbers), bytes_max, in_order=received))
         records = await self._add(additions, in_order=received)
         await self._note(commit, changes, versions, is_repeated=not records)
@@ -152,7 +152,7 @@ class Redo:
 
     def is_divided(self, commit: Commit) -> bool:
         """Return whether a commit's events need several messages in one stream, so that only some may be stored."""
-        bytes_max = self._publisher.connection.bytes_max
+        bytes_max = self._publisher.connection.part_bytes_max
         additions = list(_additions(_changes_of(commit), dict(commit.first_numbers), bytes_max, in_order=False))
         return len(additions) > len(commit.first_numbers)
 

@@ -35,7 +35,7 @@ from calliope.stores.nats.replica.notes import (
     together,
 )
 from calliope.stores.nats.replica.parts import PART_BYTES, store_parts
-from calliope.stores.nats.streams import subjects_of
+from calliope.stores.nats.subject_lists import SubjectLists
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.replica_store import StoredState
 from calliope.stores.retry import Pauses
@@ -80,6 +80,7 @@ class StateWriter:
         self._publisher = publisher
         self._notes = notes
         self._subjects = subjects
+        self._lists = SubjectLists(notes)
         self._written: dict[str, _Stored] = {}
 
     def forget(self) -> None:
@@ -157,7 +158,7 @@ class StateWriter:
 
     async def _published(self, commit: int, state: StoredState, expected: int) -> _Stored | None:
         """Store the parts of a state, then its note; return None if the expected message is not the subject's last."""
-        parts, room = 0, self._publisher.connection.bytes_max - len(state.type_name.encode()) - _FIELDS_BYTES
+        parts, room = 0, self._publisher.connection.part_bytes_max - len(state.type_name.encode()) - _FIELDS_BYTES
         if len(state.body) > min(PART_BYTES, room):
             subject_of = partial(self._subjects.of_state_part, state.key, commit)
             parts = len(await store_parts(self._publisher, self._notes, subject_of, state.body))
@@ -178,7 +179,7 @@ class StateWriter:
     async def _purge_parts_through(self, commit: int, keys: Collection[str]) -> None:
         """Purge the parts of keys up to a commit. The server lists them, because their notes may be gone."""
         if keys:
-            parts = await subjects_of(self._publisher.connection, self._notes.stream, self._subjects.state_parts)
+            parts = await self._lists.matching(self._subjects.state_parts)
             await together(map(self._purge_parts, self._subjects.state_parts_among(parts, keys, through=commit)))
 
     async def _purge_parts(self, subject: str) -> None:

@@ -2,12 +2,15 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
+from functools import partial
 
 import pytest
 
 from calliope import Journal, StorageError
+from calliope.stores.nats import NatsStore
 from calliope.stores.nats.log import NatsLog
+from calliope.stores.nats.subject_lists import SubjectLists
 from calliope.stores.replica_store import StoredState
 from calliope.testing.snapshot_contract import snapshot_of
 from tests.helpers import nats
@@ -22,6 +25,7 @@ from tests.integration.nats.growing import (
     large_versions,
     sales,
 )
+from tests.integration.nats.server_requests import asked_jetstream
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -206,3 +210,17 @@ async def test_a_list_that_fits_reads_no_messages_and_nor_does_any_list_at_the_c
             scanned.clear()
             assert await stream_ids(journal) == ids[:count]
             assert (scanned, journal.store._connection.is_behind_leaf) == ([], server is small_leaf)
+
+
+async def test_a_kept_list_is_read_again_if_a_restore_has_left_as_many_other_subjects(centre, small_leaf):
+    name = nats.new_journal()
+    async with aclosing(await NatsStore.open(new_url(small_leaf))) as store:
+        connection = store._connection
+        lists = SubjectLists(NatsLog(connection, name, f"{name}.>"))
+        for word in ("lost", "kept"):
+            subjects = [f"{name}.{number:02}{word * 90}" for number in range(60)]
+            await asked_jetstream(centre, f"STREAM.CREATE.{name}", name=name, subjects=[f"{name}.>"], allow_direct=True)
+            for subject in subjects:
+                await store._run(partial(connection.ask, (subject, b"1", None)))
+            assert await store._run(partial(lists.matching, f"{name}.>")) == subjects
+            await asked_jetstream(centre, f"STREAM.DELETE.{name}")

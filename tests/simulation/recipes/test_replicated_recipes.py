@@ -148,15 +148,17 @@ def check_resolver(program=RESOLVER, **options):
         await product.records().run_collect()
         await completes(product.persist(page.Renamed(f"name {next(numbers)}"), tags="edit"), turns)
 
-    async def one_edit_wins_that_no_user_has_replaced(node, _calls):
-        records = await product_on(node).records().run_collect()
-        latest = [record.data for record in ConcurrentVersions(records)]
-        edits = ConcurrentVersions(record for record in records if "edit" in record.tags)
-        assert len(latest) == bool(records)
-        assert all(each in [record.data for record in edits] for each in latest)
-        return [each.name for each in latest]
+    async def conflicts_end_and_no_stored_edit_is_overwritten(node, _calls):
+        latest = ConcurrentVersions()
+        async for record in product_on(node).records():
+            if node.replica_id == "a" and "edit" not in record.tags:  # a resolution, in the order of its own journal
+                assert latest.is_concurrent
+                assert record.data == latest.last_written().data
+            latest = latest.adding(record)
+        assert not latest.is_concurrent
+        return [record.data.name for record in latest]
 
-    check_application(open_site, {rename: {"turns": TURNS}}, one_edit_wins_that_no_user_has_replaced, **options)
+    check_application(open_site, {rename: {"turns": TURNS}}, conflicts_end_and_no_stored_edit_is_overwritten, **options)
 
 
 FORM = program_with("def save(", "docs/replicas/concurrent-edits.md")

@@ -1,15 +1,19 @@
 """Aggregates and processes carry personal data encrypted, and forget them with everything else."""
 
 import logging
+from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any
+from typing import Annotated, Any
 
 import anyio
 import pytest
 
 from calliope import RecordedEvent
-from calliope.domain import InMemory, ProcessManager, Projection, Receptor, Send
+from calliope.domain import InMemory, Process, ProcessManager, Projection, Receptor, Send, SetDeadline
+from calliope.inspection import remains_of
+from calliope.personal import Personal
 from calliope.testing import ManualClock
+from tests.helpers.waiting import until
 from tests.unit.personal.addresses import book
 from tests.unit.personal.people import ADA, GRACE, Moved, Registered, files_with, opened
 from tests.unit.personal.welcoming import WELCOMING, Reminded, Welcome
@@ -85,3 +89,43 @@ async def test_an_aggregate_in_memory_forgets(tmp_path):
         executed = await addresses.execute("book", Moved("ada", "GB"))
         assert executed.state == {"ada": ""}
         assert (await addresses.load("book")).state == {"ada": ""}
+
+
+@dataclass(frozen=True)
+class Invited:
+    customer_id: str
+    email: Annotated[str | None, Personal("customer_id")]
+    host_id: str
+    host_email: Annotated[str | None, Personal("host_id")]
+
+
+def passing_on_in_a_receptor(journal, deliver):
+    def react(record: RecordedEvent[Invited]) -> Send:
+        return Send(record.data, to="mails")
+
+    return Receptor(journal, "mails", react, events=Invited, commands=Invited, deliver=deliver)
+
+
+def passing_on_in_a_process(journal, deliver):
+    def react(_: None, event: Invited):
+        return [Send(event, to="mails"), SetDeadline("again", event, after=timedelta(days=1))]
+
+    process = Process[None, Invited](None, lambda record: record.data.customer_id, react, lambda *_: None)
+    return ProcessManager(journal, "mails", process, events=Invited, commands=Invited, deliver=deliver)
+
+
+@pytest.mark.parametrize("worker", [passing_on_in_a_receptor, passing_on_in_a_process])
+async def test_a_worker_that_passes_on_an_erased_field_gives_the_person_no_new_key(tmp_path, worker):
+    delivered: list[Invited] = []
+
+    async def deliver(stream_id: str, command: Invited, /, *, command_id: str) -> None:
+        delivered.append(command)
+
+    async with opened(tmp_path) as journal:
+        await journal.event_stream("invitations", Invited).persist(Invited("ada", ADA, "grace", GRACE))
+        await journal.forget("ada")
+        async with worker(journal, deliver).running():
+            await until(lambda: delivered)
+        assert delivered == [Invited("ada", None, "grace", GRACE)]
+        assert not await remains_of(journal, "ada")
+        assert files_with(GRACE, tmp_path) == []

@@ -18,7 +18,8 @@ import anyio
 from calliope import Journal, StorageError
 from calliope.flow.running.close_on_break import in_trio
 from calliope.personal.keyring import CHECK_SECONDS
-from replication import Node
+from replication import Node, Settings
+from replication.transports.protocol import Transport
 
 PATIENCE_SECONDS = 60.0
 
@@ -36,6 +37,7 @@ class Row:
     roles: list[str]
     run: Callable[["Trial"], Awaitable[None]]
     needs_asyncio: bool = False
+    has_deadline: bool = True
 
 
 @dataclass(frozen=True)
@@ -71,8 +73,9 @@ class Trial:
     def journal(self) -> Journal:
         return Journal.open(self._url, keys=self.keys, durability=self._durability)
 
-    def node(self) -> Node:
-        return Node.open(self._url, replica_id="a", keys=self.keys, durability=self._durability)
+    def node(self, transport: Transport | None = None, settings: Settings | None = None) -> Node:
+        options: dict[str, Any] = {"transport": transport, "settings": settings, "durability": self._durability}
+        return Node.open(self._url, replica_id="a", keys=self.keys, **options)
 
     async def outage(self) -> None:
         """Wait for the outage, and then start the time of the enclosing `deadline`."""
@@ -93,6 +96,16 @@ class Trial:
                     self._start_time = lambda: setattr(scope, "deadline", anyio.current_time() + DEADLINE_SECONDS)
                     yield
             self.mistake = "did not need the store"
+        await self._end()
+
+    @asynccontextmanager
+    async def without_deadline(self) -> AsyncIterator[None]:
+        """Expect the block to end by itself after its call of `outage`. Then wait for the end of the outage."""
+        self._start_time = lambda: None
+        yield
+        await self._end()
+
+    async def _end(self) -> None:
         if self._course.is_over or not self._course.has_begun.is_set():
             self.mistake = "did not return during the outage"
         self.has_returned.set()
@@ -116,7 +129,11 @@ async def mistakes_in(outage: Outage, rows: Iterable[Row], folder: Path) -> dict
     kinds = ["an anyio scope"] if in_trio() else ["an anyio scope", "asyncio.timeout"]
     rows = [row for row in rows if outage.role in row.roles and not (row.needs_asyncio and in_trio())]
     course, all_returned = _Course(), threading.Event()
-    trials = [Trial(row, kind, outage, folder, course) for row in rows for kind in kinds]
+    trials = [
+        Trial(row, kind, outage, folder, course)
+        for row in rows
+        for kind in (kinds if row.has_deadline else ["no deadline"])
+    ]
     assert trials
 
     def end(lasting: ExitStack) -> None:

@@ -10,8 +10,11 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import Journal, Query
 from calliope.domain import AtLeastOnce, Decider, InMemory, JournalOffsets, Outbox, Projection, Repository
-from crdts import GCounter
-from replication import Node
+from crdts import GCounter, ORMap
+from replication import Node, Settings
+from replication.operation.sync_status import LAST_SYNCED
+from replication.transports.memory import MemoryNetwork
+from tests.helpers.waiting import until
 from tests.integration.deadlines.outages import Row, Trial
 from tests.unit.personal.people import ADA, Registered
 
@@ -228,3 +231,84 @@ of_block("closing an idle journal", BOTH, Trial.journal, lambda _: anyio.sleep_f
 of_block("closing an idle node", BOTH, Trial.node, lambda _: anyio.sleep_forever())
 of_block("closing during a query", "journal", Trial.journal, cents_in)
 of_block("closing during a personal query", "keys", Trial.journal, emails_in)
+
+
+# Upkeep that a node does when it closes. These blocks end in the usual way, because a cancellation skips that work.
+
+QUICK = Settings(gossip_interval_seconds=0.05, garbage_bytes=0)
+
+
+async def until_the_protocol_has_stored_its_facts(node: Node) -> None:
+    engine, round_at = node._engine, node._engine._ticks_at
+    await until(lambda: engine._ticks_at > round_at and node._core._parts.stability._is_stored)
+    await engine._lane.wait_for_facts()
+
+
+def closing_while(name: str, *, has_restarted: bool = True) -> Callable[[Any], None]:
+    """Add a row whose function leaves upkeep to a node. It also gets the other member, unless the node has restarted."""
+
+    def add(leave_upkeep: Callable[..., Awaitable[None]]) -> None:
+        async def run(trial: Trial) -> None:
+            async with MemoryNetwork() as network:
+
+                def server() -> Node:
+                    return trial.node(network.transport("a", address="a"), QUICK)
+
+                transport = network.transport("b", address="b")
+                laptop = Node.open("memory://", replica_id="b", transport=transport, peers=["a"], settings=QUICK)
+                if has_restarted:
+                    async with server() as node, laptop:
+                        await count(node, replicas=2)
+                async with trial.without_deadline(), server() as node:
+                    await (leave_upkeep(node) if has_restarted else leave_upkeep(node, laptop))
+                    await node.replicator.checkpoint()
+                    await until_the_protocol_has_stored_its_facts(node)  # closing rightly waits for an accepted write
+                    await trial.outage()
+                async with server() as node:
+                    assert (await node.replicator.get("visits", GCounter)).value == 1
+
+        ROWS.append(Row(f"closing while {name}", ["journal"], run, has_deadline=False))
+
+    return add
+
+
+async def fill_cart(node: Node, **options: Any) -> None:
+    await node.replicator.update(
+        "cart", ORMap, lambda cart: cart.update("milk", GCounter, GCounter.increment), **options
+    )
+
+
+@closing_while("a deleted key waits for a member")
+async def _(node: Node) -> None:
+    await fill_cart(node)
+    await node.replicator.delete("cart")
+
+
+@closing_while("a tombstone waits for a member")
+async def _(node: Node) -> None:
+    await fill_cart(node)
+    await node.replicator.update("cart", ORMap, lambda cart: cart.remove("milk"))
+
+
+@closing_while("an expired key waits for a member")
+async def _(node: Node) -> None:
+    await fill_cart(node, expires_after=0.1)
+    await until(lambda: node.replicator._expiring._overdue)
+    await node.replicator._expiring._delete_overdue()  # it asks the members, which is a write
+
+
+@closing_while("the search for deleted keys is unfinished")
+async def _(node: Node) -> None:
+    await fill_cart(node)
+    await node.replicator._keys.search_cursor.move_to("cart")
+
+
+@closing_while("a member's confirmation and the time of the last sync are not stored", has_restarted=False)
+async def _(node: Node, laptop: Node) -> None:
+    async def has_stored_a_sync() -> bool:
+        return LAST_SYNCED in await node.journal.store.remembered()
+
+    async with laptop:
+        await until(has_stored_a_sync)
+        await count(laptop, replicas=2)
+        await until(lambda: node._monitor._synced_at != node._monitor._stored_at)

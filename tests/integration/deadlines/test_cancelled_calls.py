@@ -6,11 +6,17 @@ from contextlib import contextmanager
 import pytest
 
 from calliope.stores.postgres.replica.lease import LOOK_SECONDS
+from replication.operation import sync_status
 from tests.helpers import nats, postgres
 from tests.integration.deadlines.outages import NO_TIMEOUTS, Outage, mistakes_in
 from tests.integration.deadlines.table import ROWS
 
 pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture(autouse=True)
+def only_the_first_time_of_a_sync_is_stored_before_the_close(monkeypatch):
+    monkeypatch.setattr(sync_status, "STORING_SECONDS", 3600.0)
 
 
 @pytest.fixture(scope="module")

@@ -12,10 +12,12 @@ from replication.keys.search_cursor import SEARCH_CURSOR
 from replication.keys.states.key_state import KeyState
 from replication.keys.upkeep import LEFT_DELETIONS_MAX, LEFT_ENTRIES_MAX
 from replication.keys.writes import forgetting, tidying
-from tests.unit.replication.keys.forgetting import add, replica, stored
+from tests.unit.replication.keys.forgetting import add, replica, rest, stored
 from tests.unit.replication.keys.replicators import new_store, running, send
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
+
+SCAN = stored_keys.StoredKeys.scan
 
 
 @pytest.fixture(autouse=True)
@@ -189,3 +191,23 @@ async def test_a_search_builds_no_record_that_waits_for_an_ended_log(tmp_path, m
         monkeypatch.setattr(KeyState, "load", lambda key, *_: pytest.fail(f"{key} was built"))
         await visit(store)
         assert SEARCH_CURSOR not in await store.remembered()
+
+
+@pytest.mark.parametrize("keys_max", [2, 100])
+async def test_a_long_run_closes_without_its_store_and_short_runs_forget_what_has_waited(monkeypatch, keys_max):
+    monkeypatch.setattr(tidying, "KEYS_MAX", keys_max)
+    (store, keys), laptop = await filled(5), await new_store("b~01")
+    with monkeypatch.context() as patch:
+        patch.setattr(stored_keys.StoredKeys, "scan", SCAN)
+        for deleted in keys, []:  # the second run finds them by its search
+            async with replica(store, laptop) as a:
+                await with_each(a.replicator.delete, deleted)
+                await rest(a)
+                with monkeypatch.context() as closing:
+                    for name in "remember", "states", "load_state", "save_states", "append_operations":
+                        closing.setattr(store, name, lambda *_, name=name, **__: pytest.fail(f"{name} was called"))
+                    await a.replicator.finish()
+    monkeypatch.setattr(tidying, "KEYS_MAX", 100)
+    await send(store, laptop)
+    await visit(store, laptop)
+    assert await kept(store) == []

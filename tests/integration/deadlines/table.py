@@ -245,7 +245,7 @@ async def until_the_protocol_has_stored_its_facts(node: Node) -> None:
 
 
 def closing_while(name: str, *, has_restarted: bool = True) -> Callable[[Any], None]:
-    """Add a row whose function leaves upkeep to a node. It also gets the other member, unless the node has restarted."""
+    """Add a row whose function leaves upkeep to a node. Without a restart, it also gets the other member."""
 
     def add(leave_upkeep: Callable[..., Awaitable[None]]) -> None:
         async def run(trial: Trial) -> None:

@@ -134,6 +134,19 @@ async def test_the_status_says_what_a_silent_member_holds_back(network):
 
 
 @pytest.mark.slow
+async def test_the_status_names_a_listed_address_that_holds_cleanup_back(network):
+    async def is_reported():
+        return "silent_addresses" in await opened.get("/members")
+
+    async with node_of(network, "a", "b", "gone") as a, node_of(network, "b"), api_of(a) as opened:
+        await until(is_reported)
+        assert [each["address"] for each in (await opened.get("/members"))["silent_addresses"]] == ["gone"]
+        assert "remove_peer" in (await status_of(opened)).stdout.partition("silent  address gone  ")[2]
+        a.remove_peer("gone")
+        assert not await is_reported()
+
+
+@pytest.mark.slow
 async def test_two_sides_that_have_removed_each_other_fail_both_probes(network):
     async with node_of(network, "a") as a, node_of(network, "b", "a") as b, api_of(a) as opened:
         await b.replicator.update("n", GCounter, GCounter.increment, replicas=2, timeout=30)

@@ -1,9 +1,9 @@
 """`SilentAddresses`: reports the addresses in `peers` for which cleanup waits, although no member is known there.
 
-Such an address may belong to a new node that already takes writes. So the stable version waits for it, also if a removed
-member has listened there (`core/stability.py`). Only an operator knows whether a node will come.
+Such an address may belong to a new node that already takes writes. So the stable version waits for it, also if a
+removed member has listened there (`core/stability.py`). Only an operator knows whether a node will come.
 
-A node that reaches no member says nothing: its network or its hub may be away, and the advice would cut it off for good.
+A node that reaches no member reports nothing: its network or its hub may be down, and `remove_peer` would cut it off.
 The exception is the last member of a cluster, which has no member left to reach.
 """
 

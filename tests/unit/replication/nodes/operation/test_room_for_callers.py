@@ -24,7 +24,7 @@ def small_limits(monkeypatch):
 
 
 async def waits_during_cleanup(node) -> int:
-    """Return how often the log waits for a checkpoint, as every caller then does, on a disk that stores states slowly."""
+    """Return how often the log waits for a checkpoint, as every caller then does, while states are stored slowly."""
     keys, store, waits = node.replicator._keys, node.journal.store, []
     await node.replicator.checkpoint()
     make_room, save_states = keys._make_room, store.save_states

@@ -45,6 +45,11 @@ POSTGRES_TESTS := -o testpaths="tests/contract/test_postgres_store.py \
 	$(addprefix tests/integration/,postgres reaching failover setbacks backups journals domain views outbox)"
 
 LOWEST_TESTS := -o testpaths="tests/unit tests/contract"
+# Versions of psycopg differ in how they wait, so the lowest one also meets a server that is frozen or stopped.
+LOWEST_OUTAGES := $(addprefix tests/integration/, \
+	deadlines/test_cancelled_calls.py::test_calls_return_while_postgresql_is_away \
+	postgres/test_frozen_server.py \
+	reaching/test_hanging_primary.py::test_all_parts_go_on_while_the_old_primary_still_hangs)
 
 RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS) $(if $(PART),--part=$(PART))
 PYTEST = $(BIN)/python $(RUN_TESTS)
@@ -67,7 +72,7 @@ $(VENV)/.has-%: pyproject.toml $(LOCK) | $(VENV)/pyvenv.cfg
 
 $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
 	$(PYTHON) -m venv $(VENV)-lowest
-	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python $(INSTALL) --constraint $(LOWEST) --editable '.[unit-tests]'
+	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python $(INSTALL) --constraint $(LOWEST) --editable '.[lowest-tests]'
 	@touch $@
 
 # Adding Calliope must change nothing that a project has installed.
@@ -141,8 +146,9 @@ long lowest: export MALLOC_TOP_PAD_ = 16777216
 long: $(VENV)/.has-dev  ## many examples, long simulations, kill and damage sweeps
 	$(PYTEST) --dist load --maxschedchunk 1 -m soak $(ARGS)
 
-lowest: $(VENV)-lowest/.ready  ## unit and contract tests on the lowest versions that pyproject.toml declares
+lowest: $(VENV)-lowest/.ready  ## unit and contract tests, and outages of PostgreSQL, on the lowest versions that pyproject.toml declares
 	$(VENV)-lowest/bin/python $(RUN_TESTS) --dist worksteal -m "not soak" $(LOWEST_TESTS) $(ARGS)
+	$(if $(ARGS),,$(VENV)-lowest/bin/python $(RUN_TESTS) --dist worksteal $(LOWEST_OUTAGES))
 
 older: $(VENV)-older/.ready  ## the tests of views and outboxes in a project with SQLAlchemy 2.0, psycopg2 and no psycopg 3
 	$(VENV)-older/bin/python $(RUN_TESTS) --dist worksteal -m "not soak" $(OLDER_TESTS) $(ARGS)
@@ -180,7 +186,7 @@ bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against p
 lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets install
 	$(BIN)/python $(INSTALL) uv
 	$(COMPILE) --extra dev --extra bench --extra docs --extra desktop-tests --extra jupyter --output-file $(LOCK)
-	$(COMPILE) --extra unit-tests --resolution lowest-direct --output-file $(LOWEST)
+	$(COMPILE) --extra lowest-tests --resolution lowest-direct --output-file $(LOWEST)
 	$(COMPILE) --extra sql --extra cli --extra testing tests/helpers/older_project.txt --output-file $(OLDER)
 
 clean:

@@ -60,6 +60,7 @@ async def serving(
                 yield joined(host, listener.getsockname()[1])
         finally:
             with anyio.CancelScope(shield=True):
+                routes.hang_up()  # the spaces have closed, unless a deadline has ended the wait for them
                 await strangers.aclose()
                 await runner.cleanup()
 

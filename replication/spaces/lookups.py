@@ -1,7 +1,8 @@
 """`Lookups`: answers all waiting reads of the registry in one turn.
 
 A turn costs far more than a read: it changes threads twice, and checks the file before and after. A device that arrives
-needs about a dozen reads, so with a turn for each, a crowd of devices would mostly wait for the registry.
+needs about a dozen reads, so with a turn for each, a crowd of devices would mostly wait for the registry. Changes
+that are safe to repeat can share a turn in the same way, and so share its commit.
 
 Invariant: a read runs after its caller has asked for it, between two checks of the file. Nothing is cached.
 """
@@ -29,7 +30,7 @@ class Lookups:
         self.waiting_count = 0
 
     async def rows(self, read: Read) -> list[Any]:
-        """Return what a function reads. It must not write, because it may run twice, or after a cancellation."""
+        """Return the rows of a function. It may run twice, or after a cancellation."""
         batch = self._gathering = self._gathering or _Batch()
         batch.reads.append(read)
         self.waiting_count += 1

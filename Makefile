@@ -49,6 +49,7 @@ LOWEST_TESTS := -o testpaths="tests/unit tests/contract"
 LOWEST_OUTAGES := $(addprefix tests/integration/, \
 	deadlines/test_cancelled_calls.py::test_calls_return_while_postgresql_is_away \
 	postgres/test_frozen_server.py \
+	postgres/test_store.py::test_a_server_that_hangs_is_an_error_within_the_documented_time_and_is_used_again_afterwards \
 	reaching/test_hanging_primary.py::test_all_parts_go_on_while_the_old_primary_still_hangs)
 
 RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS) $(if $(PART),--part=$(PART))

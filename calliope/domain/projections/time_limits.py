@@ -8,9 +8,13 @@ transaction counts as a possible timeout. The limits stay in force: administrato
   between handlers. Then only a single slow handler exceeds the limit for idle transactions.
 * Only less work fits `transaction_timeout`. `Batches` halves a batch at each loss. It divides an erasure, or leaves a
   replay to a rebuild, only after repeated losses: one loss may be a failover, or the limit for idle transactions.
+
+Other workers tell a slow batch from a frozen one by its heartbeats, and a rebuild must renew its turn. Both need the
+event loop, which plain functions as handlers never yield to. So a long batch pauses between its handlers.
 """
 
 import logging
+import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -21,6 +25,12 @@ from calliope.domain.reacting.outages import ATTEMPTS_PER_REMINDER
 
 KEEP_ALIVE_SECONDS = 0.05
 """The shortest time between two statements that keep a session active. Quick handlers finish a batch sooner."""
+
+BUSY_SECONDS = 1.0
+"""How long the handlers of a batch run before a pause."""
+
+PAUSE_SECONDS = 0.02
+"""The length of that pause. One pass of the event loop is too little for a task that makes round trips."""
 
 _STILL_LOST = (
     "projection %r has lost its database session in %d transactions in a row. If the server has an"
@@ -63,16 +73,20 @@ class TimeLimits:
         self._losses_in_a_row = 0
 
     def keep_alive(self, transaction: Transaction[Any]) -> Callable[[], Awaitable[None]] | None:
-        """Return the function to call after each handler of a transaction; None if its session needs none."""
+        """Return the function to call after each handler of a transaction; None if it is not on PostgreSQL."""
         ping = transaction._ping  # noqa: SLF001 - not for users
-        if ping is None or not self._has_lost_any:
+        if ping is None:
             return None
-        last = anyio.current_time()
+        pinged_at = paused_at = time.monotonic()
 
-        async def ping_if_due() -> None:
-            nonlocal last
-            if anyio.current_time() - last >= KEEP_ALIVE_SECONDS:
+        async def after_handler() -> None:
+            nonlocal pinged_at, paused_at
+            now = time.monotonic()
+            if self._has_lost_any and now - pinged_at >= KEEP_ALIVE_SECONDS:
                 await ping()
-                last = anyio.current_time()
+                pinged_at = time.monotonic()
+            if now - paused_at >= BUSY_SECONDS:
+                await anyio.sleep(PAUSE_SECONDS)
+                paused_at = time.monotonic()
 
-        return ping_if_due
+        return after_handler

@@ -13,7 +13,6 @@ from sqlalchemy.dialects.postgresql import ENUM
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.views.engines.engine import quoted, run_sql, translated
-from calliope.domain.views.engines.postgres import lock_definitions
 from calliope.domain.views.tables.definitions import Definition
 
 MARK = "Created for a view of Calliope"
@@ -34,8 +33,7 @@ def enums_in(definitions: Sequence[Definition], dialect: Dialect) -> list[ENUM]:
 
 
 async def define_enums(connection: AsyncConnection, enums: Sequence[ENUM]) -> None:
-    """Create the types and members that are missing. New members can be used only after the commit."""
-    await lock_definitions(connection)
+    """Create missing types and members, within `run_defining`. New members can be used only after the commit."""
     for enum in enums:
         name = ".".join(quoted(part) for part in (translated(connection, enum.schema), enum.name) if part)
         found = (await connection.execute(_FOUND, {"name": name})).first()

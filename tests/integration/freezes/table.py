@@ -76,6 +76,10 @@ async def sold_in(journal: Journal, stream_id: str = "till") -> list[int]:
     return [each.number for each in await journal.event_stream(stream_id, Sold).query().run_collect()]
 
 
+async def has_sold(journal: Journal, number: int) -> bool:
+    return number in await sold_in(journal)
+
+
 def freeze_before(owner: object, name: str) -> None:
     """Let this process freeze at the first call of a method, where no code of an application runs."""
     method = getattr(owner, name)
@@ -87,14 +91,23 @@ def freeze_before(owner: object, name: str) -> None:
 
 async def writing_when_told(place: Place) -> None:
     async with Journal.open(place.url) as journal:
-        await sell(journal, 1)
-        freeze()
-        await sell(journal, 2)
+        for number in (1, 3, 5):
+            await sell(journal, number)
+            freeze()
+            freeze.cache_clear()
+        await sell(journal, 7)
 
 
 @row("the journal's lock on PostgreSQL", "postgres", writing_when_told, is_in_ci=True)
 async def _(trial: Trial) -> None:
     async with Journal.open(trial.url) as journal, trial.frozen() as worker:
+        # Workers write in turn first. A lone writer sends its commit with its write, and so cannot freeze in between.
+        for number in (2, 4):
+            await sell(journal, number)
+            worker.thaw()
+            await until(partial(has_sold, journal, number + 1))
+            await worker.is_frozen()
+        await sell(journal, 6)
         # A third writer has the lock. The worker freezes in the queue, and the server then gives it the lock.
         with psycopg.connect(trial.url) as third:
             third.execute("SELECT FROM calliope.journal FOR UPDATE")
@@ -103,12 +116,12 @@ async def _(trial: Trial) -> None:
             await worker.freeze()
             (session,) = trial.sessions(BLOCKED)
         await until(lambda: not trial.sessions(BLOCKED))
-        async with waiting_for(partial(sell, journal, 3)) as has_written:
+        async with waiting_for(partial(sell, journal, 8)) as has_written:
             assert await is_set_within(has_written, 10)
         (warning,) = trial.warnings()
         assert f"session {session} " in warning
         await worker.finish()
-        assert await sold_in(journal) == [1, 3, 2]
+        assert await sold_in(journal) == [1, 2, 3, 4, 5, 6, 8, 7]
 
 
 async def writing_to_a_file(place: Place) -> None:

@@ -209,7 +209,7 @@ async def test_waiters_leave_the_sessions_of_a_pooler_to_other_views(place, driv
             with silent_session(place, ROW):
                 for _ in range(4):
                     waiters.start_soon(lock_row, view)
-                await until(lambda: len(place.sql("SELECT FROM pg_locks WHERE NOT granted")) == 2)
+                await until(lambda: len(place.sql("SELECT 1 FROM pg_locks WHERE NOT granted")) == 2)
                 async with SqlView(url, "CREATE TABLE IF NOT EXISTS stock (n int)") as stock:
                     assert await stock.fetch("SELECT n FROM stock") == []
 

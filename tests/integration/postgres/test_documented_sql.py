@@ -18,7 +18,9 @@ from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.client import address as postgres_address
 from calliope.testing.requests import append_of
 from tests.helpers.postgres import OwnServer, new_schema, url_of_schema
-from tests.integration.postgres.statements import PATIENCE_SECONDS, of
+from tests.integration.postgres.databases import database
+from tests.integration.postgres.statements import PATIENCE_SECONDS, of, value_of
+from tests.integration.postgres.workers import fleet, stores, warnings_in
 
 pytestmark = pytest.mark.anyio
 
@@ -96,3 +98,23 @@ async def test_the_events_are_divided_into_the_documented_partitions(running: Ow
             for part in (1, 2, 3)
         ]
     assert counts == [5, 5, 10]
+
+
+@pytest.mark.event_loops("asyncio")
+async def test_the_documented_role_shares_commits_and_the_documented_statements_remove_them(running, offers, caplog):
+    page = (Path(__file__).parents[3] / "docs/stores/many-workers.md").read_text()
+    grant, remove = re.findall(r"^```sql\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
+    (truncate,) = re.findall(r"`(TRUNCATE .*?)`", page)
+    role = new_schema()
+    with database(running.url) as plain:
+        url = f"{plain}&group_commit=yes"
+        async with stores(url):
+            of(url, (documented(0) + grant).replace("shop", role))
+        async with fleet(*[f"{url}&user={role}"] * 2) as workers:
+            assert (set(offers), warnings_in(caplog)) == ({True}, [])
+            of(url, truncate)
+            await workers[0].append(append_of("a", event_id="id", tags=("red",)))
+            assert set(offers) == {True}
+        of(url, remove)
+        assert value_of(url, "SELECT count(*) FROM pg_proc WHERE pronamespace = 'orders'::regnamespace") == 0
+        assert value_of(url, "SELECT count(*) FROM pg_class WHERE relpersistence = 'u'") == 0

@@ -7,7 +7,7 @@ import pytest
 
 from calliope.errors import EventsRemovedError
 from calliope.stores.postgres import PostgresStore, bases
-from calliope.stores.postgres.group_commit.protocol import GroupCommit
+from calliope.stores.postgres.writing.group_commit.protocol import GroupCommit
 from calliope.stores.postgres.writing.transactions import Transactions
 from calliope.stores.record import Selection
 from calliope.testing import (

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from calliope.stores.postgres.group_commit.protocol import GroupCommit
+from calliope.stores.postgres.writing.group_commit.protocol import GroupCommit
 from tests.helpers.postgres import OwnServer, new_schema, own_server, url_of_schema
 from tests.integration.postgres.statements import PATIENCE_SECONDS
 

@@ -15,10 +15,10 @@ from calliope import ExpectedVersionError, Journal, JournalBusyError, JournalFor
 from calliope.personal import Personal
 from calliope.stores.postgres.client import address
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.group_commit import protocol
-from calliope.stores.postgres.group_commit.definitions import PROCEDURE, ROUTINES, TABLE
-from calliope.stores.postgres.group_commit.protocol import LONELY_COMMITS, GroupCommit
 from calliope.stores.postgres.listener import PostgresListener
+from calliope.stores.postgres.writing.group_commit import protocol
+from calliope.stores.postgres.writing.group_commit.definitions import PROCEDURE, ROUTINES, TABLE
+from calliope.stores.postgres.writing.group_commit.protocol import LONELY_COMMITS, GroupCommit
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from tests.data.stored.write_samples import POSTGRES_PROGRAMS

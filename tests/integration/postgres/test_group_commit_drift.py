@@ -13,8 +13,8 @@ from calliope import CalliopeError, Condition, Journal, Query
 from calliope.stores.conditions import JointAppend
 from calliope.stores.postgres.client import address
 from calliope.stores.postgres.client.address import PostgresAddress
-from calliope.stores.postgres.group_commit.definitions import DEFINITIONS
-from calliope.stores.postgres.group_commit.offer import _units
+from calliope.stores.postgres.writing.group_commit.definitions import DEFINITIONS
+from calliope.stores.postgres.writing.group_commit.offer import _units
 from calliope.stores.protocol import AppendRequest, NewEvent
 from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.rows.event_rows import row_of

@@ -49,10 +49,10 @@ from calliope.stores.postgres.client.arrays import byte_strings
 from calliope.stores.postgres.client.errors import is_about_content, is_lost
 from calliope.stores.postgres.client.outages import says_outage
 from calliope.stores.postgres.client.rows import Connection, fetched
-from calliope.stores.postgres.group_commit.definitions import PROCEDURE, TABLE
-from calliope.stores.postgres.group_commit.installing import install_or_explain
-from calliope.stores.postgres.group_commit.offer import Offer
 from calliope.stores.postgres.writing.batches import Requests
+from calliope.stores.postgres.writing.group_commit.definitions import PROCEDURE, TABLE
+from calliope.stores.postgres.writing.group_commit.installing import install_or_explain
+from calliope.stores.postgres.writing.group_commit.offer import Offer
 from calliope.stores.postgres.writing.lock import LockStatements
 from calliope.stores.record import StoredRecord, StoredType
 

@@ -8,7 +8,7 @@ from psycopg.sql import SQL
 from calliope.stores.postgres.additions import create_with_grants
 from calliope.stores.postgres.client.errors import is_lost
 from calliope.stores.postgres.client.rows import Connection, fetched
-from calliope.stores.postgres.group_commit.definitions import DEFINITIONS, ROUTINES, TABLE
+from calliope.stores.postgres.writing.group_commit.definitions import DEFINITIONS, ROUTINES, TABLE
 from calliope.stores.postgres.writing.lock import MAY_QUEUE, QUEUE_FUNCTIONS
 
 _RIGHTS = ("SELECT", "INSERT", "UPDATE", "DELETE")

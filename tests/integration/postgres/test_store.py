@@ -154,14 +154,15 @@ async def test_a_server_that_is_killed_and_restarted_only_causes_a_delay() -> No
             assert [event.data for event in await stream.query().run_collect()] == [1, 2]
 
 
-async def test_a_server_that_stays_unavailable_is_an_error_within_the_documented_time_and_loses_nothing() -> None:
+@pytest.mark.parametrize("end", ["kill", "stop"])
+async def test_a_server_that_stays_unavailable_is_an_error_within_the_documented_time_and_loses_nothing(end) -> None:
     with own_server() as server:
         url = f"{url_of_schema(server.url, new_schema())}&timeout=0.3"
         async with Journal.open(url) as journal:
             stream = journal.event_stream("a", UntypedEvent)
             await stream.persist(UntypedEvent("Happened", 1))
-            server.kill()
-            with pytest.raises(StorageError, match=r"cannot connect to .* nothing was written"):
+            getattr(server, end)()
+            with pytest.raises(StorageError, match=r"^cannot connect to .* nothing was written"):
                 await stream.persist(UntypedEvent("Happened", 2))
             with pytest.raises(StorageError, match="cannot connect to"):
                 await stream.query().run_collect()

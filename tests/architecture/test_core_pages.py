@@ -18,7 +18,7 @@ from tests.helpers.ports import reserved_port
 
 MENU = (ROOT / "mkdocs.yml").read_text(encoding="utf-8").split("\nnav:\n")[1]
 CORE = [ROOT / "docs" / name for name in re.findall(r"\S+\.md", MENU.split("- Core:")[1].split("- Guides:")[0])]
-WORDS_MAX = 8_930
+WORDS_MAX = 8_332
 """What a newcomer reads in about 45 minutes. To add something to Core, move something else to a guide."""
 CODE_COLUMNS_MAX = 100
 """A longer line of code wraps on a laptop."""

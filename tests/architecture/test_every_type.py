@@ -160,5 +160,5 @@ def test_the_manual_lists_it(crdt_type):
     assert re.search(rf"^\|.*`{name}`.*\|$", page("replicas/crdts.md"), re.MULTILINE), "add it to the table of types"
     in_reference = f"::: crdts.{name}\n" in page("reference/crdts/simple.md") + page("reference/crdts/nested.md")
     assert in_reference, "add it to a page in docs/reference/crdts"
-    has_format = name in STORED_WITHOUT_PREFIX or f"`crdts.{name}`" in page("reference/stored-formats.md")
-    assert has_format, "give it a row in docs/reference/stored-formats.md"
+    has_format = name in STORED_WITHOUT_PREFIX or f"`crdts.{name}`" in page("internals/all-stored-formats.md")
+    assert has_format, "give it a row in docs/internals/all-stored-formats.md"

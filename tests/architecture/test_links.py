@@ -16,9 +16,10 @@ def prose_of(page: Path) -> str:
 
 
 def anchors_of(page: Path) -> set[str]:
-    """The names that GitHub gives to headings."""
+    """The names that GitHub gives to headings, and those that stay where a section has moved away."""
     headings = re.findall(r"^#+ (.*)$", prose_of(page), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    former = set(re.findall(r'<span id="(.*?)">', prose_of(page)))
+    return former | {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 @pytest.mark.parametrize("page", [*PAGES, *filter(Path.exists, OTHERS)], ids=lambda page: page.name)
@@ -34,3 +35,13 @@ def test_every_relative_link_leads_somewhere(page: Path) -> None:
                 broken.append(link)
 
     assert not broken
+
+
+def test_links_to_the_former_sections_of_stored_formats_still_lead_somewhere() -> None:
+    moved = {
+        "formats-and-earlier-releases",
+        "additions-that-earlier-releases-ignore",
+        "the-folder-of-files",
+        "descriptions-and-samples",
+    }
+    assert moved <= anchors_of(ROOT / "docs/reference/stored-formats.md")

@@ -4,7 +4,7 @@ Only the node's worker writes to the folder. The others send it one block at a t
 """
 
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from contextlib import aclosing
 from functools import partial
 from pathlib import Path
@@ -13,7 +13,7 @@ from typing import Any
 from replication.asgi.channel import Channel, Socket
 from replication.asgi.connecting import CutOffError
 from replication.asgi.dialogues import Dialogue, answer_all
-from replication.asgi.key_calls import UPLOAD
+from replication.asgi.key_calls import UPLOAD, Call
 from replication.engine.files.file import File, checked_file
 from replication.errors import ConnectionLostError
 from replication.keys.arguments import checked_timeout_or_none
@@ -88,9 +88,12 @@ async def _first_answer(dialogue: Dialogue, *question: object) -> Any:
         raise ValueError("the node's worker has a release of Calliope without files; restart all workers") from None
 
 
-def file_calls(node: Node) -> dict[str, Callable[..., Awaitable[None]]]:
+def file_calls(node: Node) -> dict[str, Call]:
     """Return the node's side of the calls, for `KeyCalls`."""
-    return {UPLOAD: partial(_receive, node), _QUESTION: partial(answer_all, answer=partial(_answer, node))}
+    return {
+        UPLOAD: Call(partial(_receive, node), is_change=True),
+        _QUESTION: Call(partial(answer_all, answer=partial(_answer, node)), is_change=False),
+    }
 
 
 async def _receive(node: Node, channel: Channel) -> None:

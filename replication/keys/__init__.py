@@ -4,5 +4,5 @@ Read `docs/internals/the-path-of-one-update.md` first. It follows one call throu
 such as the promised and the shown state of a key.
 
 Then begin with `replicator.py` (what users call) and `machinery.py` (which builds its parts), and go on to
-`key_space.py` (the keys of one journal).
+`write_path.py` (the phases of a write) and `key_space.py` (the keys of one journal).
 """

@@ -5,6 +5,7 @@ import pytest
 from calliope.flow.clock import ManualClock
 from replication.keys.version_token import VersionToken
 from replication.keys.writes.updating import Submitted
+from replication.keys.writes.write import Write
 from tests.unit.replication.keys.replicators import running
 
 
@@ -30,7 +31,9 @@ async def test_further_logs_and_the_roll_call_get_the_time_that_is_left(held, ti
     peers = SlowPeers()
     async with running() as a:
         with monkeypatch.context() as patch:
-            patch.setattr(a.replicator, "_agreement", peers)
-            patch.setattr(a.replicator, "_clock", peers.clock)
-            await a.replicator._acknowledged(Submitted(VersionToken("a~1", 1), held), "majority", 5, peers.clock.now())
+            path = a.replicator._write_path
+            patch.setattr(path, "_agreement", peers)
+            patch.setattr(path, "_clock", peers.clock)
+            write = Write("k", "GCounter", replicas="majority", timeout=5)
+            await path.confirm(write, Submitted(VersionToken("a~1", 1), held), peers.clock.now())
     assert peers.timeouts == timeouts

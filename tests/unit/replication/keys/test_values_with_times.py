@@ -81,7 +81,7 @@ WRITES = pytest.mark.parametrize("write", [by_function, by_value])
 DELETIONS = {
     "delete": lambda keys, key: keys.delete(key),
     "with an id": lambda keys, key: keys.delete(key, request_id="once"),
-    "if unchanged": lambda keys, key: keys._delete_by(key, ORSet, ORSet.clear),
+    "if unchanged": lambda keys, key: keys._write_path.delete_by(key, ORSet.type_name, ORSet.clear),
     "transaction": lambda keys, key: keys.joint_updates.update(ORSet, {key: DELETION, "other": DELETION}),
     "in bulk": lambda keys, key: keys.joint_updates.update_in_bulk(ORSet, {key: DELETION}),
 }

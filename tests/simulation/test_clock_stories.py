@@ -2,7 +2,7 @@
 
 import pytest
 
-from replication.keys import expiring
+from replication.keys import clock_evidence
 from tests.helpers.scale import scaled
 from tests.simulation.clock_stories import tell
 
@@ -22,8 +22,8 @@ def test_many_more_stories_end_well():
 
 
 BUGS = {
-    "a replica trusts its own clock": (expiring.Expiring, "_is_certain", lambda *_: True),
-    "all clocks count as agreeing": (expiring, "agree", lambda _: True),
+    "a replica trusts its own clock": (clock_evidence.ClockEvidence, "is_certain", True),
+    "all clocks count as agreeing": (clock_evidence, "agree", lambda _: True),
 }
 
 

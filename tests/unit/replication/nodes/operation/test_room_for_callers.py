@@ -101,14 +101,14 @@ async def test_other_tasks_run_while_the_expired_keys_that_wait_are_checked(clus
     a = await without_its_other_member(cluster)
     await count_all(a, expires_after=30)
     await anyio.sleep(60)
-    needed, stretches = a.replicator._expiring._clocks_needed, [0]
+    evidence, stretches = a.replicator._expiring._evidence, [0]
 
-    def counting(*arguments) -> float:
+    def counting(*arguments):
         if not stretches[-1]:
             asyncio.get_running_loop().call_soon(stretches.append, 0)
         stretches[-1] += 1
-        return needed(*arguments)
+        return evidence(*arguments)
 
-    a.replicator._expiring._clocks_needed = counting
+    a.replicator._expiring._evidence = counting
     await anyio.sleep(expiring.RETRY_SECONDS)
     assert max(stretches) <= expiring.AT_ONCE_MAX < sum(stretches)

@@ -179,6 +179,14 @@ async def test_an_option_has_its_effect_through_an_entrance(case):
                 raise
 
 
+@pytest.mark.parametrize("name", ["node, function", "shared node"])
+async def test_an_update_without_a_change_waits_until_its_receipt_is_held(name):
+    async with ENTRANCES[name]() as entrance:
+        update = partial(entrance.keys.update, KEY, GCounter, lambda _: None, replicas=2, timeout=0.01)
+        assert await refusal_of(update()) == ""
+        assert "1 of the required 2 replicas" in await refusal_of(update(request_id="once"))
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [

@@ -20,8 +20,8 @@ from calliope.retention.same_event import is_same_event
 from calliope.stores.postgres.standby import head_after_standby
 from calliope.stores.protocol import head_of
 from calliope.stores.record import Selection
+from calliope.streams.cursors import JournalCursor
 from calliope.streams.epochs import bookmark_of
-from calliope.streams.reading import Reading
 
 R = TypeVar("R", bound=RecordedEvent[Any])
 
@@ -43,7 +43,7 @@ async def bookmark_text(reader: WholeReader, record: RecordedEvent[Any]) -> str:
 
 
 def after_bookmark(
-    reader: WholeReader, selection: Selection, text: str, inlet_of: Callable[[Reading], Inlet[R]]
+    reader: WholeReader, selection: Selection, text: str, inlet_of: Callable[[JournalCursor], Inlet[R]]
 ) -> Source[R]:
     """Return the records after a bookmark. The source raises `StaleBookmarkError` if a restore concerns its reader.
 
@@ -65,14 +65,14 @@ async def _bookmark(reader: WholeReader, record: RecordedEvent[Any], head: int, 
 
 class _CheckedInlet(Generic[R]):
     def __init__(
-        self, reader: WholeReader, selection: Selection, start: Bookmark, inlet_of: Callable[[Reading], Inlet[R]]
+        self, reader: WholeReader, selection: Selection, start: Bookmark, inlet_of: Callable[[JournalCursor], Inlet[R]]
     ) -> None:
         self._reader = reader
         self._inlet_of = inlet_of
         self._seen = start
         self._checked_setbacks: int | None = None  # how many there were at the last check of `_seen`
-        self._reading = Reading(reader, selection, start.number)
-        self._upstream = inlet_of(self._reading)
+        self._cursor = JournalCursor(reader, selection, start.number)
+        self._upstream = inlet_of(self._cursor)
 
     async def pull(self, limit: int, /) -> Sequence[R]:
         # `restart` discards the result of a pull that a setback has overtaken, so `_seen` changes only afterwards.
@@ -86,13 +86,13 @@ class _CheckedInlet(Generic[R]):
         if self._checked_setbacks != (setbacks := len(self._reader.tail.setbacks)):
             await self._check()
             await self._upstream.aclose()  # what it has read ahead may be lost
-            self._reading = Reading(self._reader, self._reading.selection, self._seen.number)
-            self._upstream, self._checked_setbacks = self._inlet_of(self._reading), setbacks
+            self._cursor = JournalCursor(self._reader, self._cursor.selection, self._seen.number)
+            self._upstream, self._checked_setbacks = self._inlet_of(self._cursor), setbacks
         if not (chunk := await self._upstream.pull(limit)):
             return chunk, self._seen
         # Only a page can lack removed events; records from the tail are complete. So the head of the last page is
         # enough, and a query that has caught up never asks the store for removals.
-        return chunk, await _bookmark(self._reader, chunk[-1], self._reading.head, setbacks)
+        return chunk, await _bookmark(self._reader, chunk[-1], self._cursor.head, setbacks)
 
     async def _check(self) -> None:
         seen = self._seen

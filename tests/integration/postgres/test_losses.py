@@ -15,8 +15,9 @@ from calliope.stores.postgres.listener import PostgresListener
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams import epochs
+from calliope.streams.cursors import cursor_for
 from calliope.streams.decoding import RecordDecoder
-from calliope.streams.reading import LiveInlet, Reading
+from calliope.streams.reading import LiveInlet
 from calliope.testing.requests import append_of
 from tests.helpers.postgres import new_schema, url_of_schema
 
@@ -76,7 +77,7 @@ async def test_a_reader_that_got_lost_events_from_a_page_gets_all_new_events(url
     old = await written_by_another(url, 5)
     if looked:
         await look(store)
-    live = LiveInlet(Reading(store, Selection(stream_id=stream_id), 0), RECORDS)
+    live = LiveInlet(cursor_for(store, Selection(stream_id=stream_id), 0), RECORDS)
     assert await read_through(live, old[-1]) == old
     lose(url, after=2)
     new = await written_by_another(url, count)
@@ -88,7 +89,7 @@ async def test_a_reader_that_got_lost_events_from_a_page_gets_all_new_events(url
 async def test_a_reader_that_reconnects_before_the_listener_gets_new_events_once_and_in_order(url, stream_id):
     await written_by_another(url, 5)
     async with aclosing(await PostgresStore.open(url, durable=False)) as store:
-        live = LiveInlet(Reading(store, Selection(stream_id=stream_id), 5), RECORDS)
+        live = LiveInlet(cursor_for(store, Selection(stream_id=stream_id), 5), RECORDS)
         lose(url, after=2)
         new = await written_by_another(url, 5)
         assert await read_through(live, new[-1]) == new
@@ -100,7 +101,7 @@ async def test_a_reader_that_reconnects_before_the_listener_gets_new_events_once
 @pytest.mark.parametrize("count", [0, 3, 5], ids=["shorter", "as long", "longer"])
 async def test_a_writer_that_reconnects_after_the_listener_leaves_no_gap(url, store, count):
     old = [(await store.append(append_of("a")))[0] for _ in range(5)]
-    live = LiveInlet(Reading(store, Selection(), 0), RECORDS)
+    live = LiveInlet(cursor_for(store, Selection(), 0), RECORDS)
     assert await read_through(live, old[-1]) == old
     lose(url, after=2)
     (first,) = await written_by_another(url, 1)
@@ -112,7 +113,7 @@ async def test_a_writer_that_reconnects_after_the_listener_leaves_no_gap(url, st
 
 async def test_a_lost_connection_alone_repeats_nothing(url, store):
     old = await written_by_another(url, 5)
-    live = LiveInlet(Reading(store, Selection(), 0), RECORDS)
+    live = LiveInlet(cursor_for(store, Selection(), 0), RECORDS)
     assert await read_through(live, old[-1]) == old
     lose(url, after=5)
     await look(store)

@@ -12,7 +12,8 @@ from calliope.stores.protocol import Page
 from calliope.stores.record import Attributes, Selection, StoredRecord, StoredType
 from calliope.stores.run import RecordRun
 from calliope.stores.tail import Tail
-from calliope.streams.reading import LiveInlet, Reading
+from calliope.streams.cursors import cursor_for
+from calliope.streams.reading import LiveInlet
 
 pytestmark = pytest.mark.anyio
 
@@ -47,7 +48,7 @@ class Reader:
 
     def __init__(self, store, selection, after=0):
         self.selection, self.after, self.positions, self.read_count = selection, after, [], 0
-        self._inlet = LiveInlet(Reading(store, selection, after), decoder=None)
+        self._inlet = LiveInlet(cursor_for(store, selection, after), decoder=None)
 
     async def run(self):
         while True:

@@ -13,11 +13,11 @@ from calliope.stores.protocol import Page
 from calliope.stores.record import Selection, StoredRecord, StoredType, encode_plain
 from calliope.stores.run import RecordRun
 from calliope.stores.sqlite import SqliteStore
+from calliope.streams.cursors import JournalCursor
 from calliope.streams.decoding import RecordDecoder, Undelivered, event_decoder
 from calliope.streams.reading import (
     PAGE_RECORDS_MAX,
     PAGE_RECORDS_MIN,
-    Reading,
     StoredInlet,
     live_source,
     stored_source,
@@ -166,7 +166,7 @@ def test_if_the_fast_decoder_fails_the_slow_one_is_used():
 async def test_a_closed_inlet_hands_out_nothing(anyio_backend):
     store = SparseStore(10)
     await _filled(store)
-    inlet = StoredInlet(Reading(store, Selection(), 0), RAW, None)
+    inlet = StoredInlet(JournalCursor(store, Selection(), 0), RAW, None)
     assert len(await inlet.pull(3)) == 3
     await inlet.aclose()
     await inlet.aclose()

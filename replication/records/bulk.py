@@ -9,7 +9,7 @@ import msgspec
 
 from calliope.errors import shortened
 from calliope.flow.operators.pace import give_way
-from replication.records.backend import Change
+from replication.records.backend import RecordChange
 from replication.records.errors import RecordExistsError
 from replication.records.record_keys import NewRecord, RecordKeys
 
@@ -52,7 +52,7 @@ async def delete_all(keys: RecordKeys[Any], ids: Iterable[str]) -> None:
     """Check all ids, and then delete their records."""
     names = [*map(keys.key, ids)]
     for start in range(0, len(names), CHUNK_RECORDS_MAX):
-        await keys.store(dict.fromkeys(names[start : start + CHUNK_RECORDS_MAX], Change("delete")), in_bulk=True)
+        await keys.store(dict.fromkeys(names[start : start + CHUNK_RECORDS_MAX], RecordChange("delete")), in_bulk=True)
         await give_way()
 
 
@@ -102,7 +102,7 @@ async def _each(rows: Iterable[Any] | AsyncIterable[Any]) -> AsyncGenerator[Any,
 
 async def _insert(keys: RecordKeys[Any], chunk: bytes, *, skip_existing: bool) -> list[str]:
     """Store a chunk, all or nothing, and return the ids that were new."""
-    changes: dict[str, Change] = {}
+    changes: dict[str, RecordChange] = {}
     for new in _decode_chunk(chunk):
         if (key := keys.key(new.id)) not in changes:
             changes[key] = keys.insertion(new, "insert if missing" if skip_existing else "insert")

@@ -13,7 +13,7 @@ from replication.asgi.record_calls import _changes_from, plain_changes
 from replication.engine.files.file import id_of
 from replication.engine.files.references import references_in
 from replication.records import form
-from replication.records.backend import Change
+from replication.records.backend import RecordChange
 from replication.records.fields import fields_of
 from replication.records.inspection.stored_fields import stored_fields
 from tests.unit.replication.records.devices import alone, key_of, pair
@@ -54,7 +54,7 @@ def fields(hint, config=None):
     """Return the fields of a class as the node's worker gets them from another worker."""
     kind = make_dataclass("Thing", [("part", Annotated[hint, Json])])
     declared = fields_of(kind if config is None else pydantic.dataclasses.dataclass(kind, config=config))
-    return _changes_from(plain_changes({"key": Change("edit", declared)}))["key"].fields
+    return _changes_from(plain_changes({"key": RecordChange("edit", declared)}))["key"].fields
 
 
 def results(hint, *values, config=None):

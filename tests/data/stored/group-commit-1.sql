@@ -9,11 +9,10 @@ CREATE UNLOGGED TABLE calliope_offer_1 (
     known_table oid NOT NULL,
     steps jsonb NOT NULL,
     blobs bytea[] NOT NULL,
-    PRIMARY KEY (made, writer_id)
+    PRIMARY KEY (made, writer_id),
+    -- No role can have its events written with the rights of another. The owner may restore the rows of a dump.
+    CONSTRAINT is_own_offer CHECK (role = current_user OR has_table_privilege(tableoid, 'INSERT WITH GRANT OPTION'))
 ) WITH (vacuum_truncate = false);  -- truncating locks the table
-
--- No role can have its events written with the rights of another. NOT VALID lets the rows of a dump be restored.
-ALTER TABLE calliope_offer_1 ADD CONSTRAINT is_own_offer CHECK (role = current_user) NOT VALID;
 
 -- Return how a checksum changes if these bits of a number flip. `unit` is the change for its lowest bit.
 CREATE FUNCTION calliope_checksum_1(bits bigint, unit bigint) RETURNS bigint IMMUTABLE LANGUAGE plpgsql AS $$

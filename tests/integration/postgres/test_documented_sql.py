@@ -104,7 +104,7 @@ async def test_the_events_are_divided_into_the_documented_partitions(running: Ow
 async def test_the_documented_role_shares_commits_and_the_documented_statements_remove_them(running, offers, caplog):
     page = (Path(__file__).parents[3] / "docs/stores/many-workers.md").read_text()
     grant, remove = re.findall(r"^```sql\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
-    (truncate,) = re.findall(r"`(TRUNCATE .*?)`", page)
+    (truncate,) = re.findall(r"`(SET .*? TRUNCATE .*?)`", page)
     role = new_schema()
     with database(running.url) as plain:
         url = f"{plain}&group_commit=yes"

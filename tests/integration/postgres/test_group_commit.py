@@ -213,6 +213,28 @@ async def test_an_offer_that_arrives_after_its_repetition_is_void(url, monkeypat
         assert await stream_ids(other) == ["once"]
 
 
+async def test_a_statement_that_settles_after_the_close_revives_no_later_offer(url, monkeypatch):
+    commit, late = GroupCommit.commit, []
+
+    def held_back(group, connection, *arguments):
+        late.append((group, connection.table, arguments))
+        raise psycopg.OperationalError("the connection is lost")
+
+    async with fleet(url, url) as (cut, other):
+        monkeypatch.setattr(GroupCommit, "commit", held_back)
+        for name in ("first", "second"):
+            await other._write(lambda session: session.execute("UPDATE journal SET streams = streams + 1"))
+            cut._writer._group.note_others()
+            await cut.append(append_of(name))
+        await cut.aclose()
+        (group, table, (first, locking, *_)), (_, _, second) = late
+        with PostgresAddress.parse(url).connect() as connection:
+            connection.table = table
+            assert group.settle(connection, first, locking).records == []
+            assert commit(group, connection, *second).records == []
+        assert await stream_ids(other) == ["first", "second"]
+
+
 async def test_an_offer_that_was_refused_as_busy_is_never_written(url, monkeypatch):
     async with fleet(url, url) as (first, second), anyio.create_task_group() as tasks:
         with holding_the_row(url) as foreign:
@@ -346,6 +368,24 @@ async def test_running_workers_share_commits_again_after_a_restore(running, offe
             for store in workers * 4:
                 await store.append(append_of("a"))
             assert (await stream_ids(workers[0]), offers[-2:], warnings_in(caplog)) == (["a"] * 8, [True] * 2, [])
+
+
+async def test_the_owner_restores_schema_and_data_of_a_dump_with_offers_that_a_superuser_has_enabled(running, url):
+    async with stores(url):
+        owner, _ = role_with_all_rights(url)
+    with database(running.url) as plain:
+        statements.of(plain, f"CREATE SCHEMA orders AUTHORIZATION {owner}")
+        statements.of(
+            plain, f"GRANT CREATE ON DATABASE {statements.value_of(plain, 'SELECT current_database()')} TO {owner}"
+        )
+        async with stores(f"{plain}&user={owner}", f"{plain}&group_commit=yes"):
+            statements.of(plain, f"INSERT INTO {TABLE} VALUES (now(), 'left', 1, user, 'on', 0, 0, '[]', '{{}}')")
+        server = plain.replace("&schema=orders", f"&user={owner}")
+        dump = (await anyio.run_process([POSTGRES_PROGRAMS / "pg_dump", "-Fc", "-n", "orders", server])).stdout
+        statements.of(plain, "DROP SCHEMA orders CASCADE")
+        for part in ("--schema-only", "--data-only"):
+            await anyio.run_process([POSTGRES_PROGRAMS / "pg_restore", "-1", part, "-d", server], input=dump)
+        assert statements.value_of(plain, f"SELECT role FROM {TABLE}") == "postgres"
 
 
 async def test_an_offer_is_not_written_to_a_journal_that_has_become_shorter(url, offers):

@@ -30,6 +30,10 @@ FROM pg_class, to_regclass('{TABLE}') AS offers, LATERAL (
 ) AS routines WHERE pg_class.oid = 'journal'::regclass
 """
 
+_ACT_AS_OWNER = (
+    "SELECT set_config('role', pg_get_userbyid(relowner), true) FROM pg_class WHERE oid = 'journal'::regclass"
+)
+
 
 class _State(NamedTuple):
     role: str
@@ -44,7 +48,7 @@ class _State(NamedTuple):
 def install_or_explain(connection: Connection) -> str:
     """Add the definitions if they are missing and the role owns the journal; return what is wrong, with its remedy.
 
-    Only an owner adds them, because definitions of another role could not be removed or dumped with the journal.
+    They belong to the journal's owner, also if a superuser adds them. Otherwise the owner could not restore its dumps.
 
     Returns:
         An empty text if this session can make offers.
@@ -78,6 +82,7 @@ def _install(connection: Connection) -> str:
     """Return why the server has refused, or an empty text. This takes no lock that writers need."""
     try:
         with connection.transaction():
+            connection.execute(_ACT_AS_OWNER)
             create_with_grants(connection, DEFINITIONS, _GRANTS)
     except psycopg.Error as error:  # a missing right, an event trigger, or the remains of a partial removal
         if is_lost(error):

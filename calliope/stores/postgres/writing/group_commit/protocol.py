@@ -17,6 +17,7 @@ The invariants, each with the failure that it prevents:
    number; the same transaction gives the row the offer's number, and notes the offer's places in further rows. So
    a statement that arrives late, even after its process has closed the journal, stores nothing twice. And the outcome
    can be found after the events were deleted. The table of offers only carries data, and may lose or keep rows.
+   Only a commit in the usual way adds the row, and each connection makes one before its first offer.
 3. After any answer but success, the process *settles*: unless its row has the offer's number, the row gets the next
    number, which makes the offer void wherever it is. Until that has succeeded, the outcome is unknown. An error proves
    nothing, because another session can write the offer after the statement that made it has failed.
@@ -66,10 +67,11 @@ _CALL = SQL("CALL {}(%s, %s, %s, %s::bigint::oid, %s, %b::bytea[], %s, %s, %s, %
 
 # It needs no routine, because a restore may have removed them. A void need not be durable: a crash or a failover that
 # loses it also empties the table of offers, and ends the connection of a late statement (or see invariant 7).
+# It never adds the row. It may itself arrive after the close, and a row with its old number would revive later offers.
 _SETTLE = (
-    "INSERT INTO writer SELECT %(me)s, %(number)s::bigint + 1 WHERE {declared} ON CONFLICT (writer_id) DO UPDATE"
-    " SET committed = now(), batch = CASE WHEN writer.batch < %(number)s THEN excluded.batch ELSE writer.batch END"
-    " RETURNING batch = %(number)s,"
+    "UPDATE writer SET committed = now(),"
+    " batch = CASE WHEN batch < %(number)s THEN %(number)s::bigint + 1 ELSE batch END"
+    " WHERE writer_id = %(me)s AND {declared} RETURNING batch = %(number)s,"
     " CASE WHEN batch <> %(number)s THEN set_config('synchronous_commit', 'off', true) END"
 )
 _PLACES = (
@@ -183,8 +185,8 @@ class GroupCommit:
     def settle(self, connection: Connection, offer: Offer, locking: LockStatements) -> Outcome:
         """Return the records of an offer, or make it void."""
         asked = {"me": self._writer_id, "number": offer.number, "count": offer.place_count}
-        ((is_written, _),) = fetched(connection, _SETTLE.format(declared=locking.declared), asked)
-        if not is_written:
+        rows = fetched(connection, _SETTLE.format(declared=locking.declared), asked)
+        if not any(is_written for is_written, _ in rows):
             return Outcome([])
         # A second statement, because the first one does not see the rows of a commit for which it has waited.
         return Outcome(offer.answer([place for (place,) in fetched(connection, _PLACES, asked)]))

@@ -5,6 +5,7 @@ that were written. `test_group_commit_drift.py` compares both ways, and `tests/i
 """
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated
 
 import anyio
@@ -29,6 +30,7 @@ from tests.helpers.waiting import until
 from tests.integration.postgres import statements
 from tests.integration.postgres.databases import database
 from tests.integration.postgres.workers import (
+    absent_standby,
     fleet,
     holding_the_row,
     in_one_queue,
@@ -36,6 +38,7 @@ from tests.integration.postgres.workers import (
     role_with_all_rights,
     stores,
     waiters,
+    waiting_for_standby,
     warnings_in,
 )
 
@@ -261,33 +264,23 @@ async def test_a_write_whose_session_is_interrupted_in_the_queue_is_stored_once(
 
 @pytest.mark.parametrize("action", ["cancel", "terminate"])
 async def test_each_worker_waits_for_the_standby_although_the_committing_session_no_longer_does(action):
-    def require(standby):
-        statements.of(url, f"ALTER SYSTEM SET synchronous_standby_names = '{standby}'")
-        statements.of(url, "SELECT pg_reload_conf()")
-
-    def waiting():
-        return statements.value_of(url, "SELECT ARRAY(SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep')")
-
     with own_server() as server:
         url, outcomes = f"{server.url}&group_commit=yes&timeout=300", []
+        waiting = partial(waiting_for_standby, url)
         async with fleet(url, url, url, url) as (probe, *workers):
-            require("absent")
-            with PostgresAddress.parse(url).connect() as session:  # only the checkpointer makes the setting count
-                await until(lambda: session.execute("SHOW synchronous_standby_names").fetchone() == ("absent",))
-                session.execute("CHECKPOINT")
             async with anyio.create_task_group() as tasks:
-                with holding_the_row(url) as foreign:
-                    foreign.execute("SET LOCAL synchronous_commit = off")
-                    for count, call in enumerate(appends(workers), 1):
-                        tasks.start_soon(outcome_of, call, outcomes)
-                        await waiters(url, count)
-                await until(waiting)
-                assert await stream_ids(probe) == []
-                statements.of(url, f"SELECT pg_{action}_backend({waiting()[0]})")
-                # PostgreSQL itself acknowledges a commit whose wait is cancelled.
-                await until(lambda: len(waiting()) + len(outcomes) == 3 and len(outcomes) >= (action == "cancel"))
-                assert len(outcomes) == (action == "cancel")
-                require("")
+                with absent_standby(url):
+                    with holding_the_row(url) as foreign:
+                        foreign.execute("SET LOCAL synchronous_commit = off")
+                        for count, call in enumerate(appends(workers), 1):
+                            tasks.start_soon(outcome_of, call, outcomes)
+                            await waiters(url, count)
+                    await until(waiting)
+                    assert await stream_ids(probe) == []
+                    statements.of(url, f"SELECT pg_{action}_backend({waiting()[0]})")
+                    # PostgreSQL itself acknowledges a commit whose wait is cancelled.
+                    await until(lambda: len(waiting()) + len(outcomes) == 3 and len(outcomes) >= (action == "cancel"))
+                    assert len(outcomes) == (action == "cancel")
             assert await stream_ids(probe) == ["s0", "s1", "s2"]
 
 

@@ -27,16 +27,18 @@ from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 from tests.helpers.counting_proxy import counting_proxy
 from tests.helpers.pgbouncer import pgbouncer
-from tests.helpers.postgres import url_of_schema
+from tests.helpers.postgres import own_server, url_of_schema
 from tests.helpers.waiting import until
 from tests.integration.postgres import statements
 from tests.integration.postgres.databases import database
 from tests.integration.postgres.workers import (
+    absent_standby,
     holding_the_row,
     outcome_of,
     role_with_all_rights,
     stores,
     waiters,
+    waiting_for_standby,
     warnings_in,
 )
 
@@ -178,6 +180,28 @@ async def test_a_holder_of_another_role_is_ended_only_with_the_rights(url, impat
         assert await stream_ids(other) == ["other", "frozen"]
 
 
+async def test_a_holder_with_the_same_login_is_ended_although_both_act_as_another_role(url, impatient, monkeypatch):
+    async with stores(url):
+        (owner, _), (login, restricted) = role_with_all_rights(url), role_with_all_rights(url)
+    statements.of(url, f"GRANT {owner} TO {login}; ALTER ROLE {login} SET role {owner}")
+    async with stores(restricted, restricted) as (frozen, other):
+        async with frozen_with_the_lock(frozen, [], monkeypatch):
+            await other.append(append_of("other"))
+        assert await other._write(lambda session: session.execute("SELECT current_user").fetchone()) == (owner,)
+        assert await stream_ids(other) == ["other", "frozen"]
+
+
+async def test_a_holder_that_waits_for_the_standby_is_not_ended_and_the_error_says_so(impatient):
+    with own_server() as server:
+        async with stores(server.url, server.url) as (first, second), anyio.create_task_group() as tasks:
+            with absent_standby(server.url):
+                tasks.start_soon(first.append, append_of("first"))
+                await until(lambda: waiting_for_standby(server.url))
+                with pytest.raises(JournalBusyError, match=r"It waits for a synchronous standby, so do not end it$"):
+                    await second.append(append_of("second"))
+                assert (await everything(second), first.reconnections) == ([], 0)
+
+
 @pytest.mark.parametrize(
     "right",
     [
@@ -222,7 +246,7 @@ def looks_until_refused(monkeypatch, holders, seconds=3):
 
 
 def holder(transaction, *, is_writer=True):
-    return lock.Holder(transaction, "a session", is_writer, was_ended=False)
+    return lock.Holder(transaction, "a session", "", is_writer, was_ended=False)
 
 
 def test_a_waiter_gives_up_after_fifteen_seconds_behind_one_holder(monkeypatch):

@@ -12,7 +12,7 @@ from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.rows import Connection
 from calliope.testing.requests import append_of
 from tests.helpers.postgres import new_schema
-from tests.helpers.waiting import until
+from tests.helpers.waiting import block_until, until
 from tests.integration.postgres import statements
 
 
@@ -40,6 +40,28 @@ def holding_the_row(url: str, statement: str = "SELECT FROM journal FOR UPDATE")
         session.execute("SET LOCAL lock_timeout = 0")  # a listener may hold a lock for a moment
         session.execute(statement.encode())
         yield session
+
+
+@contextmanager
+def absent_standby(url: str) -> Iterator[None]:
+    """Let each commit wait for a synchronous standby until the block ends."""
+    with PostgresAddress.parse(url).connect() as session:
+
+        def require(standby: str) -> None:
+            session.execute(f"ALTER SYSTEM SET synchronous_standby_names = '{standby}'".encode())
+            session.execute("SELECT pg_reload_conf()")
+            block_until(lambda: session.execute("SHOW synchronous_standby_names").fetchone() == (standby,))
+            session.execute("CHECKPOINT")  # the setting counts only when the checkpointer has read it
+
+        require("absent")
+        try:
+            yield
+        finally:
+            require("")
+
+
+def waiting_for_standby(url: str) -> list[int]:
+    return statements.value_of(url, "SELECT ARRAY(SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep')")
 
 
 async def waiters(url: str, count: int) -> None:

@@ -22,6 +22,8 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from calliope import Journal
 from calliope.domain import OutboxError
 from calliope.domain.sql_view import SqlView
+from calliope.domain.views.engines import heartbeats
+from calliope.domain.views.engines.holders import HEARTBEAT
 from calliope.stores.postgres.client import takeover
 from tests.helpers.waiting import until
 from tests.integration.reaching.parts import OUTBOX, SOLD, WAYS, Placed, add, given, products, sales
@@ -169,6 +171,14 @@ async def test_a_view_leaves_the_pool_as_it_was(application, caplog):
             application.questions.clear()
             await application.wait_for_lock("sold", lambda: read_in_block(view))
             await application.cancel_in_lock("sold", lambda: read_in_block(view))
+
+
+async def test_the_heartbeats_of_a_slow_batch_take_no_connection_of_the_pool(application, monkeypatch):
+    monkeypatch.setattr(heartbeats, "QUIET_SECONDS", 0.1)
+    beats = f"SELECT 1 FROM pg_locks WHERE classid = {HEARTBEAT}"
+    async with SqlView(application.engine, SOLD) as view, view.transaction("sales", 0):
+        await until(lambda: application.place.sql(beats))
+        assert application.pool.get_stats()["pool_available"] == SIZE - 1
 
 
 async def test_opening_and_closing_a_view_leaves_pool_and_dialect_as_they_were(application, caplog):

@@ -81,6 +81,7 @@ class SilentAddresses:
         if not (needed & connected if needed else core.fences):
             return []
         # A member that is switched off has a report of its own, with other advice.
-        ids, addresses = {each.replica_id for each in (ours, *others)}, {each.address for each in (ours, *others)}
+        # Our own address is reported: behind NAT it may never answer here, and it counts as a further replica.
+        ids, addresses = {each.replica_id for each in (ours, *others)}, {each.address for each in others}
         answers = self._links.answers().items()
         return [address for address, replica_id in answers if replica_id not in ids and address not in addresses]

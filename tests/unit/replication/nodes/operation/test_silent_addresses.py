@@ -63,6 +63,14 @@ async def test_the_address_of_a_node_that_never_came_is_reported_but_not_that_of
 
 
 @in_virtual_time
+async def test_a_node_that_cannot_reach_its_own_listed_address_reports_it(cluster, caplog):
+    cluster.network.cut("a", "a")
+    await with_one_list(cluster, "abc")
+    await anyio.sleep(400)
+    assert advised(caplog) == ["a"]
+
+
+@in_virtual_time
 async def test_an_address_that_holds_nothing_back_is_not_reported(cluster, caplog):
     a = await with_one_list(cluster, "abc")
     await cluster.stop("c")

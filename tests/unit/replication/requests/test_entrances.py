@@ -127,7 +127,7 @@ async def in_a_worker() -> AsyncIterator[Entrance]:
 @asynccontextmanager
 async def over_http(*, is_observed: bool = False, is_conditional: bool = False) -> AsyncIterator[Entrance]:
     async def increment(**options: Any) -> str:
-        version = (await served.client.get(f"/keys/{KEY}")).headers["ETag"]
+        version = (await served.client.get(f"/keys/{KEY}?type=GCounter")).headers["ETag"]
         body = {"type": "GCounter", "method": "increment", "observed": version if is_observed else None, **options}
         headers = {"If-Match": version} if is_conditional else {}
         response = await served.client.post(f"/keys/{KEY}", json=body, headers=headers)

@@ -6,6 +6,7 @@ The limits are shorter here. A healthy holder keeps its lock until the waiter ha
 import asyncio
 import time
 from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
+from importlib import import_module
 
 import anyio
 import psycopg2
@@ -18,7 +19,6 @@ from calliope.domain.projections import time_limits
 from calliope.domain.sql_view import SqlView
 from calliope.domain.views.engines import heartbeats, holders, postgres, waiting
 from tests.helpers.outboxes import Placed
-from tests.helpers.pgbouncer import pgbouncer
 from tests.helpers.waiting import PATIENCE_SECONDS, until
 from tests.integration.domain.view_engines import with_driver
 from tests.integration.reaching.parts import DRIVERS
@@ -29,6 +29,12 @@ pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio"), pytest.mark
 TABLE, INDEX = "CREATE TABLE IF NOT EXISTS sold (n int)", "CREATE INDEX IF NOT EXISTS by_n ON sold (n)"
 ROW = "SELECT FROM calliope_projection FOR UPDATE"
 SILENT_SECONDS = 4.0
+
+
+def pgbouncer(*arguments, **options):
+    """Only this helper needs psycopg 3, so the other tests also run with older drivers."""
+    pytest.importorskip("psycopg")
+    return import_module("tests.helpers.pgbouncer").pgbouncer(*arguments, **options)
 
 
 @pytest.fixture(autouse=True)

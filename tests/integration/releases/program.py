@@ -215,6 +215,10 @@ class NodeCommands:
     async def compact(self) -> bool:
         """Write a checkpoint, and return whether the log lacks entries, so that a newcomer needs a snapshot."""
         await self._keys.checkpoint()
+        return await self.lacks_entries()
+
+    async def lacks_entries(self) -> bool:
+        """Return whether the log lacks entries, as after a snapshot. A quick snapshot logs no message."""
         return bool(self._node.journal.store.floor)
 
     async def is_stored(self, key: str) -> bool:

@@ -72,7 +72,7 @@ def test_old_nodes_follow_a_cluster_while_it_ages_and_join_it_afterwards(old, ne
     berlin.compact()
     rome = site.node("rome", peers=[berlin]).start(old)
     use_old_keys(ledger, berlin, lisbon, oslo, vienna, rome)
-    assert rome.has_logged("snapshot")
+    assert rome.do("lacks_entries")
     ledger.delete(oslo, "hits")
     ledger.delete(rome, "visitors")
     ledger.settle(berlin, lisbon, oslo, vienna, rome)

@@ -122,7 +122,7 @@ def test_a_newcomer_gets_a_snapshot_and_members_leave_and_are_removed(releases, 
     lisbon = site.node("lisbon", peers=[berlin]).start(other)
     ledger.write(lisbon)
     ledger.settle(berlin, lisbon)
-    assert lisbon.has_logged("snapshot")
+    assert lisbon.do("lacks_entries")
     oslo = site.node("oslo", peers=[berlin]).start(other)
     ledger.write(oslo)
     ledger.settle(berlin, lisbon, oslo)

@@ -9,7 +9,7 @@ from types import ModuleType
 import pytest
 
 from tests.architecture.imports import MODULES, PACKAGES, ROOT, Import, outline_of
-from tests.architecture.list_api import public_modules, public_names
+from tests.architecture.public_names import public_modules, public_names
 
 THIRD_PARTY = {
     "aiohttp", "anyio", "apsw", "click", "cronsim", "cryptography", "hypothesis", "ifaddr", "msgpack", "msgspec",

@@ -1,4 +1,4 @@
-"""The reference lists names in the order of their use. It leaves out only some inner names of earlier releases."""
+"""The reference lists names in the order of their use. It leaves out only some inner names."""
 
 import re
 from collections import defaultdict
@@ -9,7 +9,7 @@ import pytest
 
 import calliope.flow
 from tests.architecture.imports import MODULES, ROOT
-from tests.architecture.list_api import public_names
+from tests.architecture.public_names import public_names
 
 TARGET = "lineage offset transaction"
 LEFT_OUT = {

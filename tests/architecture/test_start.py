@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from tests.architecture.imports import MODULES, PACKAGES, ROOT
-from tests.architecture.list_api import public_modules
+from tests.architecture.public_names import public_modules
 
 pytestmark = pytest.mark.slow
 

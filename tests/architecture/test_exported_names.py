@@ -1,0 +1,43 @@
+"""Each name that a public module exports is in the reference, except in the modules that are listed here."""
+
+import re
+from collections.abc import Iterator
+from importlib import import_module
+from pkgutil import resolve_name
+
+import pytest
+
+from tests.architecture.imports import MODULES, ROOT
+from tests.architecture.public_names import public_modules, public_names
+
+pytestmark = pytest.mark.slow
+
+INCOMPLETE = """
+    calliope.event calliope.event_log.reading calliope.limits calliope.payload calliope.synchronous calliope.telemetry
+    calliope.stores.conditions calliope.stores.nats calliope.stores.postgres calliope.stores.protocol
+    calliope.stores.record calliope.stores.removing calliope.stores.replica_store calliope.stores.searching
+    calliope.stores.sqlite calliope.stores.tail crdts.counters replication.errors replication.http_api.page.settings
+    replication.http_api.server replication.testing.transport_contract replication.transports.memory
+    replication.transports.protocol replication.transports.websocket
+"""
+"""The modules that also export names that the reference lacks. Unlist or document those names, and add no module."""
+
+
+def shown() -> Iterator[tuple[int, str]]:
+    """Yield what the blocks of the reference show. An object counts whichever module exports it."""
+    text = "".join(page.read_text() for page in (ROOT / "docs" / "reference").rglob("*.md"))
+    for path, options in re.findall(r"^::: (\S+)\n((?:    .*\n)*)", text, re.MULTILINE):
+        if path not in MODULES:
+            yield id(resolve_name(path)), path.rpartition(".")[2]
+        elif "{members: false}" not in options:
+            module, members = import_module(path), re.search(r"members: \[([^]]*)\]", options)
+            for name in re.findall(r"\w+", members[1]) if members else public_names(module):
+                yield id(getattr(module, name)), name
+
+
+def test_the_reference_shows_each_exported_name():
+    in_reference, missing = set(shown()), {}
+    for module in map(import_module, public_modules()):
+        if names := [each for each in public_names(module) if (id(getattr(module, each)), each) not in in_reference]:
+            missing[module.__name__] = names
+    assert set(missing) == set(INCOMPLETE.split()), missing

@@ -1,4 +1,4 @@
-"""AES-256-GCM with a fresh nonce for each value (extra `personal`).
+"""AES-256-GCM with a fresh nonce for each value.
 
     version   1 byte: 1
     count     2 bytes, big-endian: how many keys are needed

@@ -1,4 +1,4 @@
-"""Encrypt keys for one receiver: ECIES with X25519, HKDF-SHA-256 and AES-256-GCM (extra `personal`).
+"""Encrypt keys for one receiver: ECIES with X25519, HKDF-SHA-256 and AES-256-GCM.
 
     sender    32 bytes: a public key whose private key is used once and never stored
     content   the encrypted secrets, 32 bytes each, followed by the tag of 16 bytes

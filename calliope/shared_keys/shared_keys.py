@@ -7,6 +7,7 @@ step at the same time.
 import logging
 from collections.abc import Collection, Mapping
 from contextlib import aclosing, suppress
+from importlib import import_module
 from secrets import token_bytes
 
 import anyio
@@ -14,7 +15,6 @@ import anyio
 from calliope.errors import ReadOnlyJournalError
 from calliope.personal.forgetting import Erasures, in_portions
 from calliope.personal.key_store import KEY_ID_BYTES, Key
-from calliope.personal.keyring import with_extra
 from calliope.shared_keys.erasing import carry_out
 from calliope.shared_keys.events import KeyEvent, KeysSent, KeysWanted, NoticesDone, PeopleForgotten, key_of, person_of
 from calliope.shared_keys.imported import imported_keys
@@ -46,7 +46,7 @@ class SharedKeys:
         self.keyring = erasures.keyring
         self.stream = stream
         self.erasures = erasures
-        self._envelopes = with_extra("calliope.shared_keys.envelopes", "personal")
+        self._envelopes = import_module("calliope.shared_keys.envelopes")  # late, as in `Keyring`
         self._lock = anyio.Lock()
         self._begin()
 

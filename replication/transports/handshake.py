@@ -11,21 +11,21 @@ older one. A replica that does not accept a greeting answers with ["refused", re
 
 Both proofs cover both greetings as they were sent: versions, clusters, ids, addresses and challenges. A replayed proof
 fails because the challenge is new, and a reflected proof fails because its label is that of the other role. The secret
-and both greetings also give two session keys, one for each direction. `replication.transports.seal` seals every later
-frame with them.
+and both greetings also give two session keys, one for each direction. `replication.transports.seal` encrypts every
+later frame with them, if both greetings offer that. An attacker who removes the offer makes the proofs fail.
 
 While a secret is replaced, a replica has two. The dialler then sends a proof for each, in one message. The listener
 answers with the first of its own secrets that fits. So one common secret is enough.
 
-Without a secret, replicas exchange only greetings, and frames carry no MAC. TLS or the loopback interface must then
-provide the security. A secret does not encrypt the data; TLS does. An attacker who has seen a proof can guess a short
-secret offline.
+Without a secret, replicas exchange only greetings, and frames are not sealed. TLS or the loopback interface must then
+provide the security. An attacker who has seen a proof can guess a short secret offline. The secret also opens recorded
+connections: there is no forward secrecy.
 """
 
 import hmac
 import secrets
 from collections.abc import Callable
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -34,7 +34,6 @@ from calliope.stores.versioned import checked_replica_id
 from replication.addresses import ADDRESS_BYTES_MAX
 from replication.errors import MalformedMessageError, PeerRefusedError
 from replication.transports.protocol import Secret
-from replication.transports.seal import Seal
 
 HANDSHAKE_VERSION = 3
 """The protocol version that introduced this handshake. Later versions keep it, and agree in the engine's greeting."""
@@ -73,6 +72,7 @@ class Greeting(msgspec.Struct, array_like=True, frozen=True):
         instance: random bytes for each start of a process. They distinguish this replica itself from another with its
             id.
         challenge: random bytes for each connection.
+        encrypts: whether it encrypts frames, if the peer offers that too.
     """
 
     magic: str
@@ -83,6 +83,15 @@ class Greeting(msgspec.Struct, array_like=True, frozen=True):
     proves: bool
     instance: bytes
     challenge: bytes
+    encrypts: bool = False
+
+
+class SessionKeys(NamedTuple):
+    """The keys of one connection, and whether both ends encrypt with them."""
+
+    sending: bytes
+    receiving: bytes
+    encrypt: bool
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
@@ -163,6 +172,7 @@ class Handshake:
             bool(identity.valid_secrets),
             identity.instance,
             secrets.token_bytes(_CHALLENGE_BYTES) if challenge is None else challenge,
+            encrypts=True,
         )
         self._greeting = _encode(own)
         self._challenge = own.challenge
@@ -201,12 +211,13 @@ class Handshake:
             return self._greeting
         return _encode(["refused", error.reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore")])
 
-    def seals(self) -> tuple[Seal, Seal]:
-        """Return the seal for frames to send, and the seal for frames that arrive."""
-        if self.secret is None:
-            return Seal(None), Seal(None)
-        dialler, listener = (Seal(self._hmac(self.secret, f"session {role}")) for role in ("dialler", "listener"))
-        return (dialler, listener) if self._role == "dialler" else (listener, dialler)
+    def session_keys(self) -> SessionKeys | None:
+        """Return the keys for the frames that follow the handshake; None without a secret."""
+        if self.secret is None or self.peer is None:
+            return None
+        dialler, listener = (self._hmac(self.secret, f"session {role}") for role in ("dialler", "listener"))
+        sending, receiving = (dialler, listener) if self._role == "dialler" else (listener, dialler)
+        return SessionKeys(sending, receiving, encrypt=self.peer.encrypts)
 
     def _greeted(self, data: bytes) -> bytes | None:
         greeting = greeting_in(data)

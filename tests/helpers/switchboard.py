@@ -19,6 +19,7 @@ class Switchboard:
         is_held: set it to hold back all data.
         held_servers: the names of NATS servers. It holds back the data of the routes from and to them.
         accepted: how many connections it has accepted.
+        recording: set it to a `bytearray`, which then gets all data of both directions.
     """
 
     def __init__(self, target: str) -> None:
@@ -27,6 +28,7 @@ class Switchboard:
         self.is_held = False
         self.held_servers: set[str] = set()
         self.accepted = 0
+        self.recording: bytearray | None = None
         self._ends: set[asyncio.StreamWriter] = set()
 
     def drop_connections(self) -> None:
@@ -67,6 +69,8 @@ class Switchboard:
         sender = None
         with suppress(OSError):
             while data := await reader.read(1 << 16):
+                if self.recording is not None:
+                    self.recording += data
                 if sender is None and (sender := _NATS_SERVER.search(data)):  # later names are gossip about others
                     names.add(sender[1].decode())
                 while (self.is_held or names & self.held_servers) and not writer.is_closing():  # noqa: ASYNC110 - another thread changes it

@@ -333,7 +333,7 @@ from replication.commands.application import application
 ran = {line: CliRunner().invoke(application, line.split(), catch_exceptions=False) for line in json.load(sys.stdin)}
 print(json.dumps({line: [result.exit_code, result.stderr] for line, result in ran.items()}))
 """
-EXTRAS = "attrs chardet cronsim cryptography dateutil nats openpyxl psycopg pycrdt pydantic sqlalchemy trio"
+EXTRAS = "attrs chardet cronsim dateutil nats openpyxl psycopg pycrdt pydantic sqlalchemy trio"
 
 
 def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_needs(folder):
@@ -345,8 +345,6 @@ def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_need
     Path("log.xlsx").write_bytes(b"PK\x03\x04")
     Path("log.csv").write_bytes("stream,type,time\nMüller,t,2026-03-02\n".encode("cp1252"))
     needs = {
-        use("forget"): "personal",
-        f"{use('node')} --keys keys.db": "personal",
         "import log.xlsx -j j.db": "logs",
         "import log.csv -j j.db": "logs",
     }

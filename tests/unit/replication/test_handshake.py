@@ -2,8 +2,9 @@ import msgspec
 import pytest
 
 from replication.errors import MalformedMessageError, PeerRefusedError
-from replication.transports.handshake import GREETING_BYTES_MAX, Handshake, Identity, identity
-from replication.transports.seal import MAC_BYTES, Seal
+from replication.transports import handshake
+from replication.transports.handshake import GREETING_BYTES_MAX, Greeting, Handshake, Identity, identity
+from replication.transports.seal import MAC_BYTES, Seal, seals_after
 
 SECRET = "Schlüssel, 鍵"
 
@@ -218,20 +219,28 @@ def test_an_invalid_identity_is_rejected(arguments, error):
         identity(*arguments)
 
 
+@pytest.fixture(params=["encrypted", "only authenticated"])
+def each_kind_of_seal(request, monkeypatch):
+    if request.param == "only authenticated":  # both greetings lack the offer
+        monkeypatch.setattr(handshake, "Greeting", lambda *fields, encrypts: Greeting(*fields))
+
+
 def sealed(count: int) -> tuple[list[bytes], Seal]:
     dialler, listener = sides()
     shaken(dialler, listener)
-    sealing, _ = dialler.seals()
-    _, opening = listener.seals()
+    sealing, _ = seals_after(dialler)
+    _, opening = seals_after(listener)
     return [sealing.close(b"frame %d" % number) for number in range(count)], opening
 
 
+@pytest.mark.usefixtures("each_kind_of_seal")
 def test_frames_open_in_the_order_in_which_they_were_sealed():
     frames, opening = sealed(3)
     assert [bytes(opening.open(frame)) for frame in frames] == [b"frame 0", b"frame 1", b"frame 2"]
     assert len(frames[0]) == len(b"frame 0") + MAC_BYTES
 
 
+@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_that_is_replayed_is_refused():
     frames, opening = sealed(1)
     opening.open(frames[0])
@@ -239,6 +248,7 @@ def test_a_frame_that_is_replayed_is_refused():
         opening.open(frames[0])
 
 
+@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_missing_or_reordered_frame_is_detected():
     frames, opening = sealed(3)
     opening.open(frames[0])
@@ -246,6 +256,7 @@ def test_a_missing_or_reordered_frame_is_detected():
         opening.open(frames[2])
 
 
+@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_that_is_altered_anywhere_is_refused():
     frames, _ = sealed(1)
     for place in range(len(frames[0])):
@@ -256,6 +267,7 @@ def test_a_frame_that_is_altered_anywhere_is_refused():
             opening.open(bytes(altered))
 
 
+@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_that_is_too_short_for_its_seal_is_refused():
     _, opening = sealed(0)
     for length in range(MAC_BYTES + 1):
@@ -263,25 +275,47 @@ def test_a_frame_that_is_too_short_for_its_seal_is_refused():
             opening.open(bytes(length))
 
 
+@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_that_is_sent_back_is_refused():
     dialler, listener = sides()
     shaken(dialler, listener)
-    sealing, opening = dialler.seals()
+    sealing, opening = seals_after(dialler)
     with pytest.raises(MalformedMessageError):
         opening.open(sealing.close(b"mine"))
 
 
+@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_of_another_connection_is_refused():
     frames, _ = sealed(1)
     dialler, _ = sides()
     listener = Handshake(identity("paris", "shop", SECRET), "listener", "127.0.0.1:2", challenge(3))
     shaken(dialler, listener)
     with pytest.raises(MalformedMessageError):
-        listener.seals()[1].open(frames[0])
+        seals_after(listener)[1].open(frames[0])
 
 
 def test_without_a_secret_frames_are_not_sealed():
     dialler, listener = sides(identity("berlin", "shop", None), identity("paris", "shop", None))
     shaken(dialler, listener)
-    sealing, opening = dialler.seals()[0], listener.seals()[1]
+    sealing, opening = seals_after(dialler)[0], seals_after(listener)[1]
     assert opening.open(sealing.close(b"plain")) == b"plain"
+
+
+def test_equal_payloads_give_different_frames_that_do_not_show_them():
+    dialler, listener = sides()
+    shaken(dialler, listener)
+    card = b"card 4111-1111"
+    there, back = seals_after(dialler)[0], seals_after(listener)[0]
+    texts = [frame[:-MAC_BYTES] for frame in (there.close(card), there.close(card), back.close(card))]
+    assert len({card, *texts}) == 4
+
+
+@pytest.mark.parametrize("stripped", [{"dialler"}, {"listener"}, {"dialler", "listener"}])
+def test_an_offer_of_encryption_cannot_be_removed_on_the_way(stripped):
+    def passed_on(greeting, sender):
+        return msgspec.msgpack.encode(msgspec.msgpack.decode(greeting)[:-1]) if sender in stripped else greeting
+
+    dialler, listener = sides()
+    answer = listener.receive(passed_on(dialler.begin(), "dialler"))
+    with pytest.raises(PeerRefusedError, match="the secrets differ"):
+        listener.receive(dialler.receive(passed_on(answer, "listener")))

@@ -78,7 +78,7 @@ async def _serve(connection: Connection, path: Path, replica_id: str, peers: Seq
 
 async def _follow(node: Node, connection: Connection, count: int) -> list[float]:
     """Return the arrival time of each of `count` events."""
-    events = node.journal.replicated_event_stream(STREAM, ItemAdded, replica_id=node.replica_id)
+    events = node.journal.replicated_event_stream(STREAM, ItemAdded, replica_id=node.replica_id, follows="observed")
     connection.send("following")
     return [time.monotonic() async for _ in events.live_query().take(count)]
 

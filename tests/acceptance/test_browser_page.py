@@ -63,7 +63,9 @@ def node_in(folder: Path, port: int):
 
 async def texts_after_saying(folder: Path, *texts: str) -> list[str]:
     async with Node.open(folder / "chat.db", replica_id="server") as node:
-        chat = node.journal.replicated_event_stream("chat", UntypedEvent, replica_id=node.replica_id)
+        chat = node.journal.replicated_event_stream(
+            "chat", UntypedEvent, replica_id=node.replica_id, follows="observed"
+        )
         for text in texts:
             await chat.persist(UntypedEvent("Said", {"text": text}))
         return [record.data.data["text"] for record in await chat.records().run_collect()]

@@ -91,7 +91,10 @@ class Program:
             reply = await orders.persist(Ordered(product), tags=["vip"] if number else [])
             with caused_by(reply.records[0]):
                 await orders.persist(Paid(30))
-        chats = [journal.replicated_event_stream("chat", Paid, replica_id=replica) for replica in ("oslo", "rome")]
+        chats = [
+            journal.replicated_event_stream("chat", Paid, replica_id=replica, follows="observed")
+            for replica in ("oslo", "rome")
+        ]
         for chat in chats:
             await chat.persist(Paid(1))
         scheduler = Scheduler(journal, "office", {})

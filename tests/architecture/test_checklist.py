@@ -27,7 +27,7 @@ def passes(call: ast.Call, argument: str) -> bool:
 
 
 def test_the_rows_of_the_page_are_found():
-    assert {argument for _, argument in NEEDED} == {"unique_ids", "strict_order", "ignore_unknown", "follows", "strict"}
+    assert {argument for _, argument in NEEDED} == {"unique_ids", "strict_order", "ignore_unknown", "strict"}
 
 
 @pytest.mark.parametrize(("name", "argument"), NEEDED)

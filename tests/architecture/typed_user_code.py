@@ -87,7 +87,9 @@ async def use(journal: Journal) -> None:
 
 
 async def conflicts_have_the_type_of_their_events(journal: Journal) -> None:
-    reply = await journal.replicated_event_stream("order-17", Paid, replica_id="berlin").persist(Paid())
+    reply = await journal.replicated_event_stream("order-17", Paid, replica_id="berlin", follows="observed").persist(
+        Paid()
+    )
     assert_type(ConcurrentVersions.of_reply(reply), ConcurrentVersions[Paid])
     assert_type(ConcurrentVersions.of(reply.records), ConcurrentVersions[Paid])
 

@@ -166,7 +166,9 @@ async def quorum_crowd(bench, size):
     majority = {"replicas": "majority", "timeout": LONG}
 
     async def persist_until_held(number):
-        await node.journal.replicated_event_stream(f"s{number}", Added, replica_id="b").persist(Added(1))
+        await node.journal.replicated_event_stream(f"s{number}", Added, replica_id="b", follows="observed").persist(
+            Added(1)
+        )
         await node.wait_until_held(2, timeout=LONG)
 
     await bench.crowd("update, one key", counting(node, **majority), size)

@@ -130,7 +130,9 @@ class ReplicatedJournals(Machine):
         requests = [events for each, events in model.log if each == stream]
         if requests:
             events = requests[index % len(requests)]
-            client = self.journals[replica_id].replicated_event_stream(stream, Noted, replica_id=replica_id)
+            client = self.journals[replica_id].replicated_event_stream(
+                stream, Noted, replica_id=replica_id, follows="observed"
+            )
             reply = await client.persist(events, event_id=f"request-{events[-1].number + 1}")
             before = model.events[stream][: model.events[stream].index(events[0])]
             unseen = [event for event in before if event not in self.pasts[events[0]]]

@@ -128,7 +128,9 @@ class LeavingStory(MemberStory):
         return [machine for machine in self.machines if machine.key_store]
 
     def stream_at(self, machine: Machine, person: Promise):
-        return self.at(machine).journal.replicated_event_stream(person.key, Enrolled, replica_id=machine.replica_id)
+        return self.at(machine).journal.replicated_event_stream(
+            person.key, Enrolled, replica_id=machine.replica_id, follows="observed"
+        )
 
     async def enrol(self, _machine: Machine, _key: str) -> None:
         async def persist(replicas: Replicas) -> None:

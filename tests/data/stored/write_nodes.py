@@ -24,7 +24,9 @@ async def write(url: str, mark_file: Path) -> None:
     async with Node.open(url, replica_id="berlin", mark_file=mark_file) as node, Journal.open(url) as guest:
         for _ in range(3):
             await node.replicator.update("visits", GCounter, GCounter.increment)
-        await guest.replicated_event_stream("guests", Arrived, replica_id="berlin").persist(Arrived("Zoë"))
+        await guest.replicated_event_stream("guests", Arrived, replica_id="berlin", follows="observed").persist(
+            Arrived("Zoë")
+        )
         await anyio.sleep(3)  # the node notices the guest's entry
         await node.replicator.checkpoint()  # stores the checksums
 

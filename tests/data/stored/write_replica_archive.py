@@ -14,7 +14,7 @@ from tests.helpers import nats
 
 async def write(url: str, archive: str) -> None:
     async with Node.open(url, replica_id="anna", archive=archive) as node:
-        chat = node.journal.replicated_event_stream("chat", UntypedEvent, replica_id="anna")
+        chat = node.journal.replicated_event_stream("chat", UntypedEvent, replica_id="anna", follows="observed")
         for text in "abc":
             await chat.persist(UntypedEvent("Said", {"text": text}))
         await node.wait_until_held("all")

@@ -49,8 +49,12 @@ async def write_journal(url: str) -> None:
         await account.persist(Opened("Zoë", Decimal("10.50")), tags={"new", "eu"}, event_id="opening")
         await account.persist([Deposited(number) for number in range(300)], metadata={"request": 7})
         await journal.snapshots.save_snapshot("account-1", 44_850, sequence_number=301)
-        berlin = journal.replicated_event_stream("product-1", Opened | Deposited, replica_id="berlin")
-        lisbon = journal.replicated_event_stream("product-1", Opened | Deposited, replica_id="lisbon")
+        berlin = journal.replicated_event_stream(
+            "product-1", Opened | Deposited, replica_id="berlin", follows="observed"
+        )
+        lisbon = journal.replicated_event_stream(
+            "product-1", Opened | Deposited, replica_id="lisbon", follows="observed"
+        )
         await berlin.persist(Deposited(1))
         await lisbon.persist([Deposited(2), Deposited(3)])
 
@@ -62,7 +66,7 @@ async def write_node(url: str) -> None:
         await node.replicator.update("cart", crdts.ORSet, lambda cart: cart.add("tea"))
         await node.replicator.update("visits", crdts.PNCounter, lambda visits: visits.increment(5))
         await node.replicator.update("note", crdts.Text, lambda note: note.insert(0, "hello"))
-        stream = node.journal.replicated_event_stream("room", Deposited, replica_id=node.replica_id)
+        stream = node.journal.replicated_event_stream("room", Deposited, replica_id=node.replica_id, follows="observed")
         await stream.persist(Deposited(9))
 
 

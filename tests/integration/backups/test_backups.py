@@ -217,7 +217,9 @@ async def test_the_journal_of_a_replica_is_saved_from_a_file_and_refused_on_a_se
     file, on_server = new_url("sqlite"), new_url("postgres")
     for url in (on_server, file):
         async with Journal.open(url) as journal:
-            await journal.replicated_event_stream("cart", UntypedEvent, replica_id="berlin").persist(NOTED)
+            await journal.replicated_event_stream(
+                "cart", UntypedEvent, replica_id="berlin", follows="observed"
+            ).persist(NOTED)
             expected = journal.store.vector, await everything(journal.store)
     with pytest.raises(CopyRefusedError, match="pg_dump"):
         await back_up(on_server, tmp_path / "saved")

@@ -42,7 +42,7 @@ async def run(tmp_path):
             yield oslo.journal
 
     async with Node.open("memory://", replica_id="rome", listen="127.0.0.1:0") as rome:
-        opened.peer = rome.journal.replicated_event_stream("shared", Bought, replica_id="rome")
+        opened.peer = rome.journal.replicated_event_stream("shared", Bought, replica_id="rome", follows="observed")
         await opened.peer.persist(Bought("tea"))
         yield opened
 

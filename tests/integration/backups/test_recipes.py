@@ -140,7 +140,7 @@ async def test_the_recipe_for_a_node_on_postgres_restores_a_replica_that_catches
     programs = postgres_programs() or Path()
 
     def people(node):
-        return node.journal.replicated_event_stream("people", Joined, replica_id=node.replica_id)
+        return node.journal.replicated_event_stream("people", Joined, replica_id=node.replica_id, follows="observed")
 
     async with Node.open("memory://", replica_id="lisbon", listen="127.0.0.1:0", keys="memory://") as lisbon:
         options = {"replica_id": "berlin", "peers": [lisbon.address], "keys": "keys.db"}

@@ -66,7 +66,9 @@ async def count(node: Node, amount: int, key: str = "cash") -> None:
 
 
 async def sell(node: Node, item: str, **options: Any) -> None:
-    await node.journal.replicated_event_stream("sales", Sold, replica_id=node.replica_id).persist(Sold(item), **options)
+    await node.journal.replicated_event_stream("sales", Sold, replica_id=node.replica_id, follows="observed").persist(
+        Sold(item), **options
+    )
 
 
 async def sold(node: Node) -> list[str]:

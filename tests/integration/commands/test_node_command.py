@@ -122,7 +122,9 @@ async def test_a_node_archives_old_replicated_events(machine: Machine) -> None:
     command = ["node", "--data", "b.db", "--http", "127.0.0.1:0", "--archive-after-days", "30"]
     assert "needs --archive" in machine.run(*command)[2]
     async with Journal.open(machine.folder / "b.db", clock=lambda: 0) as journal:
-        await journal.replicated_event_stream("r", UntypedEvent, replica_id="b").persist([UntypedEvent("Said", 1)] * 2)
+        await journal.replicated_event_stream("r", UntypedEvent, replica_id="b", follows="observed").persist(
+            [UntypedEvent("Said", 1)] * 2
+        )
         Service(machine.begin(*command, "--archive", "old.db"))
         with anyio.fail_after(PATIENCE_SECONDS):
             ledger = await journal.event_stream("calliope:removed", UntypedEvent).live_query().run_first()

@@ -62,7 +62,9 @@ def test_the_lag_of_a_projection_is_shown(party: Path) -> None:
 def test_the_events_of_a_replicated_stream_are_shown(party: Path) -> None:
     async def main() -> None:
         async with Journal.open(party) as journal:
-            await journal.replicated_event_stream("chat", Invited, replica_id="oslo").persist(Invited("Ada"))
+            await journal.replicated_event_stream("chat", Invited, replica_id="oslo", follows="observed").persist(
+                Invited("Ada")
+            )
 
     anyio.run(main)
     assert calliope("events", party, "chat").stdout.endswith('Invited  {"name":"Ada"}\n')

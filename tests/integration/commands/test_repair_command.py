@@ -67,7 +67,7 @@ async def test_the_steps_of_the_manual_lose_nothing():
         await node.replicator.delete("old")
         await count(node, 1, "offer")
         await node.replicator.expire("offer", timedelta(days=1))
-        members = node.journal.replicated_event_stream("members", Joined, replica_id="till")
+        members = node.journal.replicated_event_stream("members", Joined, replica_id="till", follows="observed")
         await members.persist(Joined("17", "ada@example.org"))
         await node.journal.event_stream("drawer", Joined).persist(Joined("18", "grace@example.org"))
         await Timers(node.journal, "reminders").set("tea", after=timedelta(days=1))
@@ -100,7 +100,7 @@ async def test_the_steps_of_the_manual_lose_nothing():
             await node.wait_until_held(2, PATIENCE_SECONDS)
             drawer = await node.journal.event_stream("drawer", Joined).query().run_collect()
             assert drawer == [Joined("18", "grace@example.org")]
-            members = hub.journal.replicated_event_stream("members", Joined, replica_id="server")
+            members = hub.journal.replicated_event_stream("members", Joined, replica_id="server", follows="observed")
             assert await members.query().run_collect() == [Joined("17", "ada@example.org")]
 
         assert await sold(hub) == ["bread", "tea", "milk"]
@@ -227,7 +227,7 @@ async def test_it_refuses_to_write_what_could_count_twice_and_replaces_no_other_
 
 async def test_an_erasure_on_the_losing_side_reaches_the_kept_side():
     async def common(node: Node) -> None:
-        members = node.journal.replicated_event_stream("members", Joined, replica_id="till")
+        members = node.journal.replicated_event_stream("members", Joined, replica_id="till", follows="observed")
         await members.persist(Joined("17", "ada@example.org"))
 
     await fork(common, nothing, lambda node: node.journal.forget("17"), keys=True)
@@ -236,7 +236,7 @@ async def test_an_erasure_on_the_losing_side_reaches_the_kept_side():
 
     async with server(keys="server-keys.db") as node:
         await node.wait_until_forgotten("17", timeout=PATIENCE_SECONDS)
-        members = node.journal.replicated_event_stream("members", Joined, replica_id="server")
+        members = node.journal.replicated_event_stream("members", Joined, replica_id="server", follows="observed")
         assert await members.query().run_collect() == [Joined("17", "")]
 
 

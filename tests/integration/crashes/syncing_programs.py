@@ -111,7 +111,9 @@ async def serve() -> None:
                 await sales.delete(await sales.insert(Sold(1)))
                 await sales.find()
                 await till.journal.event_stream("guests", Registered).persist(Registered(person, "@"))
-                people = till.journal.replicated_event_stream("people", Registered, replica_id="till")
+                people = till.journal.replicated_event_stream(
+                    "people", Registered, replica_id="till", follows="observed"
+                )
                 await people.persist(Registered(person, "@"))
                 await till.journal.forget(person)
                 await till.sync(PATIENCE_SECONDS)

@@ -45,7 +45,7 @@ def people(journal: Journal):
 
 
 def shared(journal: Journal):
-    return journal.replicated_event_stream("shared", Registered, replica_id="a")
+    return journal.replicated_event_stream("shared", Registered, replica_id="a", follows="observed")
 
 
 async def cents_in(journal: Journal) -> list[int]:

@@ -31,7 +31,7 @@ async def test_views_are_equal_at_every_site_and_rebuilt_once(tmp_path: Path) ->
 
     async with opened_journals("memory", tmp_path, "bl") as journals:
         for journal, guest in zip(journals, ("Ada", "Grace"), strict=True):
-            stream = journal.replicated_event_stream("hall-1", Reserved, replica_id=guest)
+            stream = journal.replicated_event_stream("hall-1", Reserved, replica_id=guest, follows="observed")
             await stream.persist(Reserved(7, guest))
         await exchange(*journals)
         for number, journal in enumerate(journals):

@@ -82,7 +82,9 @@ async def test_the_copies_of_a_migration_are_booked_again_unless_their_tag_is_ig
 @pytest.mark.parametrize("event_id", ["request-1", "0123456789abcdef-7"], ids=["chosen", "of another event"])
 async def test_a_request_that_two_replicas_have_stored_counts_once(manual, tmp_path, kind, event_id):
     async def pay(node: Node) -> None:
-        stream = node.journal.replicated_event_stream("ada", manual.Paid, replica_id=node.replica_id)
+        stream = node.journal.replicated_event_stream(
+            "ada", manual.Paid, replica_id=node.replica_id, follows="observed"
+        )
         await stream.persist(manual.Paid(5), event_id=event_id)
 
     booked: dict[str, int] = {}

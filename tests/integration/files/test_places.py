@@ -104,7 +104,7 @@ async def test_other_parts_of_events_are_refused(tmp_path):
 
 async def test_a_transaction_with_such_an_event_writes_nothing(node, records):
     shots = await records.collection("shots", Shot)
-    stream = node.journal.replicated_event_stream("s", Shot, replica_id="a")
+    stream = node.journal.replicated_event_stream("s", Shot, replica_id="a", follows="journal")
 
     async def write():
         async with records.transaction() as change:

@@ -161,7 +161,9 @@ async def test_the_journal_of_a_node_checks_conditions_for_plain_streams(url, tm
         journal, happened = node.journal, UntypedEvent("Happened", {})
         stream = journal.event_stream("plain", UntypedEvent)
         await stream.persist(happened, unless=Condition(Query(tags="x")))
-        await journal.replicated_event_stream("shared", UntypedEvent, replica_id="berlin").persist(happened, tags="x")
+        await journal.replicated_event_stream("shared", UntypedEvent, replica_id="berlin", follows="observed").persist(
+            happened, tags="x"
+        )
         with pytest.raises(ConditionFailedError):
             await stream.persist(happened, unless=Condition(Query(tags="x")))
 

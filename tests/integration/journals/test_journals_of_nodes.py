@@ -26,7 +26,9 @@ async def visit(node: Node) -> str:
 
 async def arrive(url: str) -> None:
     async with Journal.open(url) as guest:
-        await guest.replicated_event_stream("guests", Arrived, replica_id="berlin").persist(Arrived("Ada"))
+        await guest.replicated_event_stream("guests", Arrived, replica_id="berlin", follows="observed").persist(
+            Arrived("Ada")
+        )
 
 
 @pytest.mark.parametrize("store", URLS)

@@ -46,7 +46,7 @@ async def test_a_journal_of_an_earlier_release_opens_completely_and_can_be_writt
             assert (await journal.snapshots.load_snapshot("account-1", int)).state == 44_850
             assert (await account.persist(Opened("Zoë", Decimal("10.50")), event_id="opening")).sequence_number == 1
             assert (await account.persist(Deposited(1), expected_version=301)).sequence_number == 302
-            product = journal.replicated_event_stream("product-1", Deposited, replica_id="berlin")
+            product = journal.replicated_event_stream("product-1", Deposited, replica_id="berlin", follows="observed")
             assert (await product.persist(Deposited(4))).concurrent_update_detected
             assert sorted([event.amount async for event in product.query()]) == [1, 2, 3, 4]
         async with Node.open(node_url, replica_id="berlin", listen="127.0.0.1:0") as node:

@@ -48,7 +48,9 @@ async def test_after_the_purge_only_a_renumbered_copy_goes_on(running, name, url
         assert "calliope copy --renumber" in caplog.text
         for refused in (
             lambda: buy(journal, "jam"),
-            lambda: journal.replicated_event_stream("shared", Bought, replica_id="a").persist(Bought("jam")),
+            lambda: journal.replicated_event_stream("shared", Bought, replica_id="a", follows="observed").persist(
+                Bought("jam")
+            ),
             lambda: journal.snapshots.save_snapshot("order-tea", 1, sequence_number=1),
             lambda: copy_journal(journal, copy),
             lambda: back_up(url, tmp_path / "backup"),
@@ -117,7 +119,7 @@ async def test_reports_of_lost_erasures_cover_no_new_one_in_the_copy(running, na
 
 async def test_versions_of_lost_replicated_events_keep_the_journal_readable(running, name, url):
     async with Journal.open(url) as journal:
-        shared = journal.replicated_event_stream("shared", Bought, replica_id="a")
+        shared = journal.replicated_event_stream("shared", Bought, replica_id="a", follows="observed")
         await shared.persist(Bought("tea"))
         restore = await saved_streams(running.url, name, ["", "_log"])
         for item in ("lost", "gone"):
@@ -126,7 +128,9 @@ async def test_versions_of_lost_replicated_events_keep_the_journal_readable(runn
     await purge(running, name)
     async with Journal.open(url) as journal:
         with pytest.raises(CorruptJournalError, match="calliope copy --renumber"):
-            await journal.replicated_event_stream("shared", Bought, replica_id="a").persist(Bought("jam"))
+            await journal.replicated_event_stream("shared", Bought, replica_id="a", follows="observed").persist(
+                Bought("jam")
+            )
     async with Journal.open(url) as journal:
         assert [each.data async for each in journal.records(event_type=Bought)] == [Bought("tea")]
 
@@ -138,7 +142,7 @@ async def test_whichever_streams_go_back_no_write_is_dropped_and_the_rest_can_be
     running, name, url, restored, purged, last_stream
 ):
     def stream(journal, stream_id="shared"):
-        return journal.replicated_event_stream(stream_id, Bought, replica_id="a")
+        return journal.replicated_event_stream(stream_id, Bought, replica_id="a", follows="observed")
 
     async with Journal.open(url) as journal:
         await buy(journal, "plain")
@@ -191,7 +195,7 @@ async def test_no_state_is_acknowledged_that_the_note_of_a_lost_commit_would_hid
 @pytest.mark.parametrize("is_open", [False, True])
 async def test_the_log_brings_back_events_that_were_lost_with_their_notes(running, name, url, is_open):
     def stream(journal, stream_id):
-        return journal.replicated_event_stream(stream_id, Bought, replica_id="a")
+        return journal.replicated_event_stream(stream_id, Bought, replica_id="a", follows="observed")
 
     async with Journal.open(url) as journal:
         await stream(journal, "a").persist(Bought("tea"))
@@ -215,7 +219,7 @@ async def test_the_log_brings_back_events_that_were_lost_with_their_notes(runnin
 async def test_the_log_completes_earlier_commits_after_any_loss(running, name, url, monkeypatch, lost):
     async def write(journal, stream_ids):
         for each in stream_ids:
-            stream = journal.replicated_event_stream(each, Bought, replica_id="a")
+            stream = journal.replicated_event_stream(each, Bought, replica_id="a", follows="observed")
             await stream.persist(Bought(each), event_id="once")
 
     async with Journal.open(url) as journal:
@@ -241,11 +245,11 @@ async def test_the_log_completes_earlier_commits_after_any_loss(running, name, u
 @pytest.mark.parametrize("is_lost", [False, True])
 async def test_commits_that_are_lost_after_the_mark_are_reported(running, name, url, monkeypatch, caplog, is_lost):
     async with Journal.open(url) as journal:
-        await journal.replicated_event_stream("a", Bought, replica_id="a").persist(Bought("tea"))
+        await journal.replicated_event_stream("a", Bought, replica_id="a", follows="observed").persist(Bought("tea"))
     restore = await saved_streams(running.url, name, ["_log"])
     monkeypatch.setattr("calliope.stores.nats.mark.NatsMark.acknowledged", lambda _: None)
     async with Journal.open(url) as journal:
-        await journal.replicated_event_stream("b", Bought, replica_id="a").persist(Bought("jam"))
+        await journal.replicated_event_stream("b", Bought, replica_id="a", follows="observed").persist(Bought("jam"))
         await buy(journal, "rice")
     if is_lost:
         await restore()
@@ -255,7 +259,9 @@ async def test_commits_that_are_lost_after_the_mark_are_reported(running, name, 
 
 async def test_an_opening_writes_no_note_of_a_complete_commit(url, monkeypatch):
     async with Journal.open(url) as journal:
-        await journal.replicated_event_stream("a", Bought, replica_id="a").persist(Bought("tea"), event_id="once")
+        await journal.replicated_event_stream("a", Bought, replica_id="a", follows="observed").persist(
+            Bought("tea"), event_id="once"
+        )
     monkeypatch.delattr("calliope.stores.nats.publishing.Publisher.publish")
     async with Journal.open(url, read_only=True) as journal:
         assert (await journal.records(event_type=Bought).run_first()).data == Bought("tea")
@@ -263,7 +269,9 @@ async def test_an_opening_writes_no_note_of_a_complete_commit(url, monkeypatch):
 
 async def test_what_is_left_of_replicated_events_can_be_read_before_the_purge(running, name, url):
     async with Journal.open(url) as journal:
-        await journal.replicated_event_stream("shared", Bought, replica_id="a").persist(Bought("tea"))
+        await journal.replicated_event_stream("shared", Bought, replica_id="a", follows="observed").persist(
+            Bought("tea")
+        )
         restore = await saved_streams(running.url, name, [""])
         await buy(journal, "lost")
     await restore()
@@ -395,7 +403,10 @@ async def test_a_mark_that_is_only_behind_costs_no_second_completion(running, na
 
     monkeypatch.setattr("calliope.stores.nats.mark.MARK_SECONDS", 3_600)
     async with Journal.open(url) as journal:
-        log, shared = journal.store._mark._logs[1], journal.replicated_event_stream("a", Bought, replica_id="a")
+        log, shared = (
+            journal.store._mark._logs[1],
+            journal.replicated_event_stream("a", Bought, replica_id="a", follows="observed"),
+        )
         await shared.persist([Bought("x" * 400_000)] * 3)
         in_the_middle = (await journal.store._run(log.info)).state.last_seq - 1
         for item in ("tea", "jam", "rice"):

@@ -121,7 +121,7 @@ async def test_live_readers_get_an_error_for_damaged_events(running: OwnServer, 
 
 async def test_a_damaged_commit_in_the_log_of_a_replica_is_not_skipped(running: OwnServer, name: str, url: str) -> None:
     async with Journal.open(url) as journal:
-        stream = journal.replicated_event_stream("a", UntypedEvent, replica_id="here")
+        stream = journal.replicated_event_stream("a", UntypedEvent, replica_id="here", follows="observed")
         for n in range(6):
             await stream.persist(happened(n))
     running.stop()

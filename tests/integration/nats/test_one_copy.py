@@ -82,7 +82,9 @@ async def test_it_works_while_the_cluster_has_no_leader():
             async with Journal.open(url) as started:
                 await started.event_stream("a", Bought).persist(Bought("second"), event_id="2")
                 await started.event_stream("b", Bought).persist(Bought("other"))
-                await started.replicated_event_stream("c", Bought, replica_id="r").persist(Bought("shared"))
+                await started.replicated_event_stream("c", Bought, replica_id="r", follows="observed").persist(
+                    Bought("shared")
+                )
             assert await running.event_stream("a", Bought).query().run_collect() == [Bought("first"), Bought("second")]
             assert await running.event_stream("b", Bought).version() == 1
             assert await running.event_stream("none", Bought).version() == 0

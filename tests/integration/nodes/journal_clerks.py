@@ -19,7 +19,7 @@ PAUSE_SECONDS = 0.005
 async def write(connection: Connection, url: str, name: str) -> None:
     """Persist events one after the other until told to end, and repeat those that may not have been written."""
     async with Journal.open(url) as journal:
-        stream = journal.replicated_event_stream(STREAM, Written, replica_id=name)
+        stream = journal.replicated_event_stream(STREAM, Written, replica_id=name, follows="observed")
         number = 0
         while not connection.poll():
             event = f"{name} {number}"

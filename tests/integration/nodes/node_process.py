@@ -34,7 +34,9 @@ class Replica:
         self._pipe = pipe
         self._replicator = node.replicator
         self._run = run
-        self._events = node.journal.replicated_event_stream("events", Written, replica_id=node.replica_id)
+        self._events = node.journal.replicated_event_stream(
+            "events", Written, replica_id=node.replica_id, follows="observed"
+        )
         self._writer: asyncio.Task[None] | None = None
         self._stops = False
 

@@ -72,7 +72,7 @@ async def check_replicas_of_two_urls_and_a_file(url: str, tmp_path: Path) -> Non
             node = Node.open(place, replica_id=replica_id, listen="127.0.0.1:0", peers=peers)
             nodes.append(await stack.enter_async_context(node))
         for node in nodes:
-            stream = node.journal.replicated_event_stream("s", Written, replica_id=node.replica_id)
+            stream = node.journal.replicated_event_stream("s", Written, replica_id=node.replica_id, follows="observed")
             for number in range(5):
                 await stream.persist(Written(f"{node.replica_id} {number}"))
                 await node.replicator.update("visits", GCounter, lambda counter: counter.increment())
@@ -95,7 +95,9 @@ async def check_replicas_of_two_urls_and_a_file(url: str, tmp_path: Path) -> Non
 async def check_two_writers_with_one_replica_id(url: str) -> None:
     """Check that a writer gets an error after another one has used its replica id, unless it reads or follows."""
     async with Journal.open(url) as one, Journal.open(url) as two:
-        streams = [each.replicated_event_stream("s", Written, replica_id="berlin") for each in (one, two)]
+        streams = [
+            each.replicated_event_stream("s", Written, replica_id="berlin", follows="observed") for each in (one, two)
+        ]
         await streams[0].persist(Written("first"))
         await streams[1].persist(Written("second"))
         with pytest.raises(ReplicaIdInUseError):
@@ -105,7 +107,9 @@ async def check_two_writers_with_one_replica_id(url: str) -> None:
         await streams[0].persist(Written("third"))
         follower = two.replicated_event_stream("s", Written, replica_id="berlin", follows="journal")
         await follower.persist(Written("fourth"))
-        await one.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("fifth"))
+        await one.replicated_event_stream("s", Written, replica_id="berlin", follows="observed").persist(
+            Written("fifth")
+        )
         assert (await follower.persist(Written("sixth"))).version == {"berlin": 6}
 
 
@@ -130,7 +134,7 @@ async def check_several_open_journals(url: str, tmp_path: Path) -> None:
         journals = [await stack.enter_async_context(Journal.open(url)) for _ in range(2)]
 
         async def write(journal: Journal, replica_id: str) -> None:
-            stream = journal.replicated_event_stream("s", Written, replica_id=replica_id)
+            stream = journal.replicated_event_stream("s", Written, replica_id=replica_id, follows="observed")
             for number in range(20):
                 await stream.persist(Written(f"{replica_id} {number}"))
 
@@ -234,7 +238,7 @@ async def check_that_a_removed_replica_refuses_other_processes(url: str) -> None
         Node.open("memory://", replica_id="berlin", listen="127.0.0.1:0") as berlin,
         Journal.open(url) as other,
     ):
-        stream = other.replicated_event_stream("s", Written, replica_id="clerk")
+        stream = other.replicated_event_stream("s", Written, replica_id="clerk", follows="observed")
         async with Node.open(url, replica_id="oslo", peers=[berlin.address]) as oslo:
             await stream.persist(Written("before"))
             await same([berlin, other])
@@ -243,7 +247,9 @@ async def check_that_a_removed_replica_refuses_other_processes(url: str) -> None
                 await stream.persist(Written("refused"))
         async with Journal.open(url) as later:
             with pytest.raises(ReadOnlyJournalError, match="another replica_id"):
-                await later.replicated_event_stream("s", Written, replica_id="later").persist(Written("refused"))
+                await later.replicated_event_stream("s", Written, replica_id="later", follows="observed").persist(
+                    Written("refused")
+                )
             await later.event_stream("plain", Written).persist(Written("local"))
         async with Node.open(url, replica_id="bergen", peers=[berlin.address]):
             await stream.persist(Written("after"))
@@ -258,7 +264,7 @@ async def check_that_waits_cover_other_processes(url: str) -> None:
         Node.open(url, replica_id="oslo", peers=[berlin.address]) as oslo,
         Journal.open(url) as other,
     ):
-        stream = other.replicated_event_stream("s", Written, replica_id="clerk")
+        stream = other.replicated_event_stream("s", Written, replica_id="clerk", follows="observed")
         for count in range(1, 6):
             await stream.persist(Written("held"))
             await oslo.wait_until_held(2, PATIENCE_SECONDS)

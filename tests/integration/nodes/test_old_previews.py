@@ -36,7 +36,7 @@ async def check_equal(nodes: list[Node], expected: dict[str, object], guest: str
     await same(nodes)
     for node in nodes:
         assert await values(node) == expected
-        guests = node.journal.replicated_event_stream("guests", Arrived, replica_id=node.replica_id)
+        guests = node.journal.replicated_event_stream("guests", Arrived, replica_id=node.replica_id, follows="observed")
         assert await guests.query().run_collect() == [Arrived(guest)]
         assert node.refusals == 0
 

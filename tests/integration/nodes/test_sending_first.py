@@ -26,7 +26,7 @@ class Noted:
 
 
 async def persist(node, name, noise):
-    await node.journal.replicated_event_stream(name, Noted, replica_id="a").persist(Noted(noise))
+    await node.journal.replicated_event_stream(name, Noted, replica_id="a", follows="observed").persist(Noted(noise))
 
 
 async def update(node, name, noise):

@@ -48,7 +48,7 @@ async def names_of(hub: Hub, device: str, **options) -> dict:
 
 
 async def note(journal: Journal, *texts: str) -> list[str]:
-    stream = journal.replicated_event_stream("notes", Noted, replica_id=f"clerk of {texts[0]}")
+    stream = journal.replicated_event_stream("notes", Noted, replica_id=f"clerk of {texts[0]}", follows="observed")
     await stream.persist([Noted(text) for text in texts])
     return [record.id for record in await stream.records().run_collect()][-len(texts) :]
 

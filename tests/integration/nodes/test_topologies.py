@@ -59,7 +59,9 @@ class Cluster:
             node, name = self.nodes[number], f"{what} {number}"
             await node.replicator.update("count", GCounter, lambda count: count.increment())
             await node.replicator.update("set", ORSet, lambda found, name=name: found.add(name))
-            events = node.journal.replicated_event_stream("events", Seen, replica_id=node.replica_id)
+            events = node.journal.replicated_event_stream(
+                "events", Seen, replica_id=node.replica_id, follows="observed"
+            )
             await events.persist(Seen(name))
 
     async def until_counted(self, nodes: Iterable[int], total: int) -> None:
@@ -82,7 +84,7 @@ class Cluster:
         node = self.nodes[number]
         count = await node.replicator.get("count", GCounter)
         found: ORSet[str] = await node.replicator.get("set", ORSet)
-        events = node.journal.replicated_event_stream("events", Seen, replica_id=node.replica_id)
+        events = node.journal.replicated_event_stream("events", Seen, replica_id=node.replica_id, follows="observed")
         return count.value, found.value, sorted([event.by for event in await events.query().run_collect()])
 
 

@@ -117,7 +117,9 @@ class Story:
 async def journal_on(store, request, stack, tmp_path):
     if store == "node":
         journal = (await stack.enter_async_context(Node.open(tmp_path / "node.db", replica_id="berlin"))).journal
-        await journal.replicated_event_stream("shared", Placed, replica_id="berlin").persist(Placed(-1))
+        await journal.replicated_event_stream("shared", Placed, replica_id="berlin", follows="observed").persist(
+            Placed(-1)
+        )
         return journal
     place = "memory://" if store == "memory" else tmp_path / "journal.db"
     if store == "postgres":

@@ -70,7 +70,9 @@ async def test_a_row_of_several_messages_keeps_its_place(shop, journal):
 
 async def test_only_the_row_of_a_replicated_stream_is_parked(shop, server):
     async with Node.open(nats.url_of_journal(server, nats.new_journal()), replica_id="berlin") as node:
-        await node.journal.replicated_event_stream("order-7", Placed, replica_id="berlin").persist(Placed(-1))
+        await node.journal.replicated_event_stream("order-7", Placed, replica_id="berlin", follows="observed").persist(
+            Placed(-1)
+        )
         with pytest.raises(OutboxError, match="'order-7' waits: the stream is replicated"):
             await shop.relay(node.journal).catch_up()
         assert await in_journal(node.journal) == [-1, *range(7)]

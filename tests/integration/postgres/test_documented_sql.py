@@ -44,14 +44,14 @@ async def test_roles_need_no_more_than_the_documented_rights(running: OwnServer)
         await journal.snapshots.save_snapshot("a", {"sum": 3}, sequence_number=2)
         assert [event.data for event in await stream.query().run_collect()] == [1, 2]
         with pytest.raises(JournalFormatError, match="permission denied"):
-            await journal.replicated_event_stream("b", UntypedEvent, replica_id="berlin").persist(
+            await journal.replicated_event_stream("b", UntypedEvent, replica_id="berlin", follows="observed").persist(
                 UntypedEvent("Happened", 1)
             )
         with pytest.raises(JournalFormatError, match="this role may not create it"):
             await PostgresStore.open(url_of_schema(running.url.replace("postgres:@", "shop@"), new_schema()))
     of(url, documented(1))
     async with Journal.open(shop) as journal:
-        replicated = journal.replicated_event_stream("b", UntypedEvent, replica_id="berlin")
+        replicated = journal.replicated_event_stream("b", UntypedEvent, replica_id="berlin", follows="observed")
         await replicated.persist(UntypedEvent("Happened", 3))
         assert [event.data for event in await replicated.query().run_collect()] == [3]
     of(url, documented(4))

@@ -147,7 +147,9 @@ async def test_a_reader_that_begins_to_wait_ends_the_rest(store, other, proxy, r
 
 async def test_a_reader_of_the_log_ends_the_rest_and_needs_one_more_round_trip(url, store, proxy):
     async with Journal.open(url) as journal:
-        await journal.replicated_event_stream("b", UntypedEvent, replica_id="oslo").persist(UntypedEvent("Seat", 1))
+        await journal.replicated_event_stream("b", UntypedEvent, replica_id="oslo", follows="observed").persist(
+            UntypedEvent("Seat", 1)
+        )
     with anyio.fail_after(PATIENCE_SECONDS):
         await store.log_tail.wait(0)
     assert (len(store.log_tail.after(0)), store.tail.position) == (1, 2)

@@ -148,7 +148,9 @@ async def test_a_decision_that_read_lost_events_is_made_again(url, count):
 async def test_a_replicated_event_that_came_again_hides_no_loss(url, store, is_lost):
     await written_by_another(url, 3)
     async with Journal.open(url, durability="relaxed") as other:
-        await other.replicated_event_stream("b", UntypedEvent, replica_id="oslo").persist(UntypedEvent("Seat", 1))
+        await other.replicated_event_stream("b", UntypedEvent, replica_id="oslo", follows="observed").persist(
+            UntypedEvent("Seat", 1)
+        )
     await look(store)
     with store.address.connect() as connection:
         connection.execute('UPDATE event SET "timestamp" = "timestamp" + %s WHERE position = 2', (int(is_lost),))

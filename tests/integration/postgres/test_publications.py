@@ -42,7 +42,7 @@ def url(running: OwnServer) -> Iterator[str]:
 
 async def write(journal: Journal) -> None:
     await journal.event_stream("plain", Happened).persist(EVENT)
-    await journal.replicated_event_stream("shared", Happened, replica_id="berlin").persist(EVENT)
+    await journal.replicated_event_stream("shared", Happened, replica_id="berlin", follows="observed").persist(EVENT)
 
 
 def delete_from_every_table(url: str) -> set[str]:

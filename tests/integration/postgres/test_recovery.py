@@ -70,7 +70,7 @@ async def test_a_journal_that_could_not_be_read_any_number_of_times_is_read_afte
 ) -> None:
     monkeypatch.setattr(address, "LOCK_SECONDS", 0.01)
     async with Journal.open(f"{url}&readers=1") as journal:
-        node = journal.replicated_event_stream("a", UntypedEvent, replica_id="berlin")
+        node = journal.replicated_event_stream("a", UntypedEvent, replica_id="berlin", follows="observed")
         await node.persist(happened(1))
         for _ in range(8):
             everything = "LOCK TABLE replica, replica_log, log_entry IN ACCESS EXCLUSIVE MODE"

@@ -36,7 +36,9 @@ async def test_a_journal_and_its_keys_work(url, way, caplog):
         for number in range(2):
             async with Journal.open(address, keys=address) as journal:
                 await journal.event_stream("a", UntypedEvent).persist(happened(number))
-                await journal.replicated_event_stream("b", UntypedEvent, replica_id="a").persist(happened(number))
+                await journal.replicated_event_stream("b", UntypedEvent, replica_id="a", follows="observed").persist(
+                    happened(number)
+                )
                 assert await values(journal) == [*range(number + 1)]
     assert not caplog.records
 

@@ -170,7 +170,9 @@ async def test_a_database_that_was_restored_is_written_in_a_fresh_log_and_forks_
         async def write(name: str) -> None:
             berlin = Node.open(in_database(postgres_url, before), replica_id="berlin", peers=[oslo.address])
             async with berlin:
-                await berlin.journal.replicated_event_stream("s", Written, replica_id="berlin").persist(Written(name))
+                await berlin.journal.replicated_event_stream(
+                    "s", Written, replica_id="berlin", follows="observed"
+                ).persist(Written(name))
                 await berlin.replicator.update(
                     "cart", ORSet, lambda cart: cart.add(name), replicas=2, timeout=PATIENCE_SECONDS
                 )
@@ -181,14 +183,16 @@ async def test_a_database_that_was_restored_is_written_in_a_fresh_log_and_forks_
             of(postgres_url, f"CREATE DATABASE {restored} TEMPLATE {before}")
             await write("lost")
             async with Journal.open(in_database(postgres_url, restored)) as journal:
-                clerk = journal.replicated_event_stream("s", Written, replica_id="clerk")
+                clerk = journal.replicated_event_stream("s", Written, replica_id="clerk", follows="observed")
                 old_log_id = store_of(journal).log_id
                 await clerk.persist(Written("clerk"))
                 assert old_log_id != store_of(journal).log_id
             async with Node.open(
                 in_database(postgres_url, restored), replica_id="berlin", peers=[oslo.address]
             ) as berlin:
-                await berlin.journal.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("new"))
+                await berlin.journal.replicated_event_stream(
+                    "s", Written, replica_id="berlin", follows="observed"
+                ).persist(Written("new"))
                 await berlin.replicator.update(
                     "cart", ORSet, lambda cart: cart.add("new"), replicas=2, timeout=PATIENCE_SECONDS
                 )
@@ -200,7 +204,7 @@ async def test_a_database_that_was_restored_is_written_in_a_fresh_log_and_forks_
 
 async def test_a_writer_that_meets_a_restored_database_starts_a_new_log_once(url: str) -> None:
     async with Journal.open(url) as journal:
-        stream = journal.replicated_event_stream("s", Written, replica_id="berlin")
+        stream = journal.replicated_event_stream("s", Written, replica_id="berlin", follows="observed")
         await stream.persist(Written("before"))
         store = store_of(journal)
         log_id = store.log_id
@@ -239,7 +243,9 @@ async def test_a_damaged_event_does_not_keep_others_from_hearing_of_the_log(url:
             async with anyio.create_task_group() as reading:
                 reading.start_soon(store_of(two).tail.wait, None)
                 await checkpoint()
-                await one.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("first"))
+                await one.replicated_event_stream("s", Written, replica_id="berlin", follows="observed").persist(
+                    Written("first")
+                )
                 await store_of(two).log_tail.wait(0)
         assert store_of(two).vector == store_of(one).vector
         with pytest.raises(CorruptRecordError):
@@ -248,7 +254,7 @@ async def test_a_damaged_event_does_not_keep_others_from_hearing_of_the_log(url:
 
 async def test_a_switch_to_another_log_applies_to_all_processes(url: str) -> None:
     async with Journal.open(url) as one, Node.open(url, replica_id="berlin") as node:
-        stream = one.replicated_event_stream("s", Written, replica_id="clerk")
+        stream = one.replicated_event_stream("s", Written, replica_id="clerk", follows="observed")
         await stream.persist(Written("first"))
         value = await node.replicator.get("visits", GCounter)
         await store_of(one).use_log("berlin~2")
@@ -268,7 +274,7 @@ async def test_a_journal_that_predates_replication_is_migrated_to_support_it(url
     of(url, f"DROP TABLE {LOG_TABLE_NAMES}; UPDATE journal SET format = 1")
     async with Journal.open(url) as one, Journal.open(url) as two:
         assert of(url, "SELECT format FROM journal") == [(FORMAT_VERSION,)]
-        await two.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("new"))
+        await two.replicated_event_stream("s", Written, replica_id="berlin", follows="observed").persist(Written("new"))
         assert [event.name for event in await one.event_stream("plain", Written).query().run_collect()] == ["old"]
         assert await names(one) == ["new"]
 
@@ -296,7 +302,9 @@ async def test_a_role_needs_no_more_than_the_documented_rights_to_be_a_node(
 ) -> None:
     _, role_url = await as_documented_role(url)
     async with Node.open(role_url, replica_id="berlin") as node:
-        await node.journal.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("first"))
+        await node.journal.replicated_event_stream("s", Written, replica_id="berlin", follows="observed").persist(
+            Written("first")
+        )
         await node.replicator.update("visits", GCounter, lambda counter: counter.increment())
         await node.replicator.checkpoint()
         store = store_of(node)
@@ -315,7 +323,9 @@ async def test_a_role_that_may_not_read_facts_gets_bookmarks(url, has_node, capl
     of(url, f"REVOKE ALL ON replica_fact FROM {role}; GRANT SELECT ON removed_range, removed_start TO {role}")
     async with Node.open(url, replica_id="berlin") if has_node else Journal.open(url) as writer:
         journal = getattr(writer, "journal", writer)
-        await journal.replicated_event_stream("s", Written, replica_id="berlin").persist(Written("first"))
+        await journal.replicated_event_stream("s", Written, replica_id="berlin", follows="observed").persist(
+            Written("first")
+        )
     async with Journal.open(role_url) as journal:
         seen = await journal.read(Query(types=[Written]))
         await journal.event_stream("t", Written).persist(Written("second"), unless=seen.changed)

@@ -129,7 +129,7 @@ class NodeCommands:
     async def sell(self, *pods: str) -> None:
         """Let a writer for each pod persist two events, after it has observed the whole stream."""
         for pod in pods:
-            sales = self._node.journal.replicated_event_stream("sales", Reserved, replica_id=pod)
+            sales = self._stream("sales", Reserved, pod)
             sales.observe(await sales.version())
             await sales.persist([Reserved("1", pod), Reserved("2", pod)])
 
@@ -255,10 +255,10 @@ class NodeCommands:
     def _attachments(self):
         return self._stream("attachments", Attached)
 
-    def _stream(self, name: str, event_type: Any):
+    def _stream(self, name: str, event_type: Any, replica_id: str | None = None):
         make = self._node.journal.replicated_event_stream
-        chosen = {"follows": "observed"} if "follows" in inspect.signature(make).parameters else {}  # else it warns
-        return make(name, event_type, replica_id=self._node.replica_id, **chosen)
+        chosen = {"follows": "observed"} if "follows" in inspect.signature(make).parameters else {}
+        return make(name, event_type, replica_id=replica_id or self._node.replica_id, **chosen)
 
     def _halls(self):
         node = self._node

@@ -49,7 +49,9 @@ async def berlin(url, peer):
 
 async def buy(journal, *items):
     for item in items:
-        await journal.replicated_event_stream("order", Bought, replica_id="berlin").persist(Bought(item))
+        await journal.replicated_event_stream("order", Bought, replica_id="berlin", follows="observed").persist(
+            Bought(item)
+        )
 
 
 async def items_in(journal):
@@ -172,7 +174,9 @@ async def test_a_write_under_way_puts_nothing_of_lost_commits_into_the_journal(s
         await buy(worker, "tea")
         await servers.back_up()
         async with servers.open_copy() as copy:
-            await copy.replicated_event_stream("other", Bought, replica_id="berlin").persist(Bought("jam"))
+            await copy.replicated_event_stream("other", Bought, replica_id="berlin", follows="observed").persist(
+                Bought("jam")
+            )
         owner, loop = getattr(worker.store._log_writer, part), asyncio.get_running_loop()
         take_step = getattr(owner, step)
 

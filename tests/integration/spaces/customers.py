@@ -46,7 +46,7 @@ class Visit:
 
 
 def visits(node):
-    return node.journal.replicated_event_stream("visits", Visit, replica_id=node.replica_id)
+    return node.journal.replicated_event_stream("visits", Visit, replica_id=node.replica_id, follows="observed")
 
 
 LIMIT = 400_000

@@ -140,7 +140,9 @@ async def test_a_reader_receives_everything_but_cannot_write_and_is_no_member(tm
                 with pytest.raises(ReadOnlyJournalError, match="'till' may only read"):
                     await add(reader, "gold")
                 with pytest.raises(ReadOnlyJournalError):
-                    await reader.journal.replicated_event_stream("chat", Said, replica_id="till").persist(Said("x"))
+                    await reader.journal.replicated_event_stream(
+                        "chat", Said, replica_id="till", follows="observed"
+                    ).persist(Said("x"))
                 assert [member.replica_id for member in await reader.members()] == ["till", "hub"]
                 assert set(await members_of(hub, "prices")) == {"hub", "editor"}
                 await reader.leave(PATIENCE)

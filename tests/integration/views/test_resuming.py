@@ -114,7 +114,10 @@ async def test_another_journal_starts_from_zero(shop, caplog):
 
 @on_sqlite
 async def test_a_concurrent_event_starts_from_zero(shop, caplog):
-    ana, ben = (shop.journal.replicated_event_stream("both", Sold, replica_id=each) for each in ("ana", "ben"))
+    ana, ben = (
+        shop.journal.replicated_event_stream("both", Sold, replica_id=each, follows="observed")
+        for each in ("ana", "ben")
+    )
     await ben.persist(Sold(5))
     await shop.sell("acme", 6)
     await interrupt(shop, at=6)

@@ -126,9 +126,11 @@ async def test_a_failing_event_is_parked_and_the_backlog_after_it_is_handled(jou
 
 async def test_a_stream_whose_replay_exceeds_the_limit_gets_its_order(view, limit, tmp_path, caplog):
     async with opened_journals("memory", tmp_path, "ab") as (here, there):
-        await here.replicated_event_stream("till", Sold, replica_id="a").persist([Sold(each) for each in NUMBERS[1:]])
+        await here.replicated_event_stream("till", Sold, replica_id="a", follows="observed").persist(
+            [Sold(each) for each in NUMBERS[1:]]
+        )
         await selling(here, view, seconds=0).catch_up()
-        await there.replicated_event_stream("till", Sold, replica_id="b").persist(Sold(0))
+        await there.replicated_event_stream("till", Sold, replica_id="b", follows="observed").persist(Sold(0))
         await exchange(here, there)
         sales = selling(here, view)
         sales.on_replay(lambda stream_id, rows: rows.write("DELETE FROM sale"))

@@ -168,7 +168,9 @@ def check_form(program=FORM, **options):
     page = module_of(replaced(program, 'replica_id="berlin", follows', "replica_id=journal.site, follows"))
 
     def product_on(node):
-        return node.journal.replicated_event_stream("product-1", page.Renamed, replica_id=node.replica_id)
+        return node.journal.replicated_event_stream(
+            "product-1", page.Renamed, replica_id=node.replica_id, follows="observed"
+        )
 
     async def edit(node, age, turns):
         """Save a form that was opened some events ago. The new name says what the form has shown."""

@@ -247,7 +247,9 @@ async def test_replicated_streams_are_refused_and_plain_ones_copied_if_they_alon
     tmp_path: Path,
 ) -> None:
     async with pair(tmp_path / "source.db", tmp_path / "copy.db") as (source, target):
-        await source.replicated_event_stream("cart", Happened, replica_id="berlin").persist(Happened(1))
+        await source.replicated_event_stream("cart", Happened, replica_id="berlin", follows="observed").persist(
+            Happened(1)
+        )
         await fill(source)
         await source.snapshots.save_snapshot("cart", 1, sequence_number=1)
         with pytest.raises(CopyRefusedError, match=r"the source belongs to a replica: .* Replication transfers them"):
@@ -265,7 +267,7 @@ async def test_replicated_streams_are_refused_and_plain_ones_copied_if_they_alon
 @pytest.mark.slow
 async def test_plain_streams_are_copied_into_the_journal_of_another_replica(tmp_path: Path) -> None:
     async with pair(tmp_path / "source.db", tmp_path / "copy.db") as (source, target):
-        carts = target.replicated_event_stream("cart", Happened, replica_id="paris")
+        carts = target.replicated_event_stream("cart", Happened, replica_id="paris", follows="observed")
         await carts.persist(Happened(1))
         await fill(source)
         with pytest.raises(CopyRefusedError, match="the target belongs to a replica"):

@@ -88,7 +88,7 @@ async def test_the_error_for_several_classes_names_their_union(memory_journal: J
     classes = collection([Paid, run_cell()[1]])
     for call in (
         lambda: memory_journal.event_stream("order", classes),
-        lambda: memory_journal.replicated_event_stream("order", classes, replica_id="a"),
+        lambda: memory_journal.replicated_event_stream("order", classes, replica_id="a", follows="observed"),
         lambda: memory_journal.records(event_type=classes),
     ):
         with pytest.raises(TypeError, match=r"join the classes with \|, as in A \| B"):
@@ -96,7 +96,7 @@ async def test_the_error_for_several_classes_names_their_union(memory_journal: J
 
 
 async def test_the_error_for_swapped_arguments_of_resolve_names_their_order(memory_journal: Journal):
-    stream = memory_journal.replicated_event_stream("order", Paid, replica_id="a")
+    stream = memory_journal.replicated_event_stream("order", Paid, replica_id="a", follows="observed")
     latest = ConcurrentVersions.of_reply(await stream.persist(Paid(1)))
 
     with pytest.raises(AttributeError, match=r"as in resolve\(stream, event\), but .* has the type Paid"):

@@ -25,7 +25,7 @@ async def test_a_call_from_another_loop_is_rejected_with_nothing_written(journal
         lambda: stream.persist(Paid(2)),
         lambda: stream.query().run_collect(),
         lambda: journal.snapshots.save_snapshot("a", Paid(1), sequence_number=1),
-        lambda: journal.replicated_event_stream("b", Paid, replica_id="b").persist(Paid(3)),
+        lambda: journal.replicated_event_stream("b", Paid, replica_id="b", follows="observed").persist(Paid(3)),
     ):
         with pytest.raises(JournalClosedError, match="opened in another event loop, so nothing was read or written"):
             await anyio.to_thread.run_sync(in_a_loop_of_its_own(call))

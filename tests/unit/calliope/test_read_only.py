@@ -114,7 +114,10 @@ async def test_everything_that_writes_is_refused(tmp_path: Path, url: str):
         assert isinstance(store, ReplicaStore)
         writes: list[Callable[[], Awaitable[object]]] = [
             partial(journal.event_stream("s", UntypedEvent).persist, EVENT),
-            partial(journal.replicated_event_stream("r", UntypedEvent, replica_id="berlin").persist, EVENT),
+            partial(
+                journal.replicated_event_stream("r", UntypedEvent, replica_id="berlin", follows="observed").persist,
+                EVENT,
+            ),
             partial(journal.snapshots.save_snapshot, "s", 1, sequence_number=1),
             partial(journal.snapshots.delete_snapshots, "s"),
             partial(store.use_log, "berlin~1"),

@@ -109,6 +109,8 @@ async def test_the_lists_work_whatever_the_stream_is_called(memory_journal: Jour
         if kind == "plain":
             await intrude(journal, f"calliope:{start}:{end}")
         else:
-            stream = journal.replicated_event_stream(f"calliope:{start}:{end}", UntypedEvent, replica_id="berlin")
+            stream = journal.replicated_event_stream(
+                f"calliope:{start}:{end}", UntypedEvent, replica_id="berlin", follows="observed"
+            )
             await stream.persist(UntypedEvent("Note", {}))
     assert await jobs_of(journal) == await timers_of(journal) == await waiting_processes(journal) == []

@@ -65,7 +65,7 @@ async def test_the_newest_events_of_a_stream_are_found_by_its_id():
     async with Journal.open("memory://") as journal:
         for number in range(7):
             await persist(journal, f"order-{number % 2}", Ordered(str(number)))
-        shown = journal.replicated_event_stream("chat", Ordered, replica_id="berlin")
+        shown = journal.replicated_event_stream("chat", Ordered, replica_id="berlin", follows="observed")
         await shown.persist(Ordered("8"))
 
         async def numbers(stream_id, **asked):

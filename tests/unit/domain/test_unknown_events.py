@@ -72,7 +72,7 @@ async def test_queries_yield_unknown_events_only_on_request(two):
     await write(journal, Noted(1), Locked(), Noted(2))
     with pytest.raises(UnknownEventTypeError):
         await journal.replicated_event_stream("x", Noted, replica_id="old").query().run_collect()
-    stream = journal.replicated_event_stream("x", OLD, replica_id="old")
+    stream = journal.replicated_event_stream("x", OLD, replica_id="old", follows="observed")
     assert await stream.query().run_collect() == [Noted(1), LOCKED, Noted(2)]
     assert await stream.live_query().take(3).run_collect() == [Noted(1), LOCKED, Noted(2)]
     with pytest.raises(TypeError, match="not an event of this stream"):

@@ -50,7 +50,7 @@ class Cluster:
 
 
 def people(node: Node):
-    return node.journal.replicated_event_stream("people", Happened, replica_id=node.replica_id)
+    return node.journal.replicated_event_stream("people", Happened, replica_id=node.replica_id, follows="observed")
 
 
 async def emails(node: Node, count: int) -> list[str]:

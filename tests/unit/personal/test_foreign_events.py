@@ -54,7 +54,9 @@ async def test_foreign_events_destroy_no_keys_and_forgetting_goes_on(stream_id, 
         if kind == "plain":
             await journal.event_stream(stream_id, UntypedEvent).persist(foreign)
         else:
-            await journal.replicated_event_stream(stream_id, UntypedEvent, replica_id="berlin").persist(foreign)
+            await journal.replicated_event_stream(
+                stream_id, UntypedEvent, replica_id="berlin", follows="observed"
+            ).persist(foreign)
     async with opened(tmp_path) as journal:
         assert await people(journal) == [Registered("ada", ADA), Registered("grace", GRACE)]
         before = await journal.forgotten_count()
@@ -112,7 +114,7 @@ async def test_a_value_with_the_name_of_encrypted_values_gets_a_clear_error(tmp_
 async def test_a_plain_stream_in_the_place_of_the_shared_keys_can_be_deleted(tmp_path):
     async with opened(tmp_path) as journal:
         await journal.event_stream("calliope:keys", UntypedEvent).persist(UntypedEvent("Note", {}))
-        stream = journal.replicated_event_stream("people", Happened, replica_id="berlin")
+        stream = journal.replicated_event_stream("people", Happened, replica_id="berlin", follows="observed")
         with pytest.raises(KeyStoreError, match="calliope delete-stream JOURNAL calliope:keys"):
             await stream.persist(Registered("ada", ADA))
         assert await journal.delete_stream("calliope:keys")

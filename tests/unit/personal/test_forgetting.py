@@ -137,7 +137,7 @@ async def test_without_the_right_keys_personal_data_are_an_error_and_never_empty
 @pytest.mark.slow
 async def test_replicated_streams_forget_without_a_node(tmp_path):
     async with opened(tmp_path) as journal:
-        stream = journal.replicated_event_stream("people", Happened, replica_id="london")
+        stream = journal.replicated_event_stream("people", Happened, replica_id="london", follows="observed")
         await stream.persist(Moved("ada", "GB"))
         await stream.persist(Registered("ada", ADA))
         assert await stream.query(1).run_collect() == [Registered("ada", ADA)]

@@ -129,7 +129,7 @@ async def test_views_aggregates_and_snapshots_of_other_replicas_forget(cluster):
 @pytest.mark.slow
 async def test_a_program_beside_the_node_writes_and_forgets(cluster):
     async with cluster.journal("a") as journal, cluster.node("a"), cluster.node("b", "a") as b:
-        stream = journal.replicated_event_stream("people", Happened, replica_id="worker")
+        stream = journal.replicated_event_stream("people", Happened, replica_id="worker", follows="observed")
         await stream.persist(MessageSent("ada", "grace", "hello"))
         assert (await people(b).live_query().run_first()).text == "hello"
         await journal.forget("grace")

@@ -209,7 +209,7 @@ UNDER_LOAD = {
     "persist": lambda journal, n: payments(journal).persist(Paid(n)),
     "persist for new people": lambda journal, n: people(journal).persist(Registered(str(n), ADA)),
     "replicated persist for new people": lambda journal, n: journal.replicated_event_stream(
-        str(n), Registered, replica_id="a"
+        str(n), Registered, replica_id="a", follows="observed"
     ).persist(Registered(str(n), ADA)),
     "query": lambda journal, _: emails_in(journal),
     "execute": lambda journal, n: Repository(journal, ADDING, Paid).execute(str(n), n),

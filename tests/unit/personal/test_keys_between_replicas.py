@@ -145,9 +145,13 @@ async def test_foreign_and_invalid_events_in_the_stream_of_keys_are_ignored(clus
         journal, shared = a.journal, a.journal.shared_keys
         foreign = [shared.announcement("client", new_key()), PeopleForgotten(bytes(16), (person_of("ada"),))]
         stored = [StoredKeyEvent(json.decode(json.encode(event))) for event in foreign]
-        await journal.replicated_event_stream(STREAM_ID, StoredKeyEvent, replica_id="a").persist(stored)
+        await journal.replicated_event_stream(STREAM_ID, StoredKeyEvent, replica_id="a", follows="observed").persist(
+            stored
+        )
         await shared.stream.write([KeysWanted("b", bytes(16), bytes(32))], "b")
-        untyped = journal.replicated_event_stream(STREAM_ID, UntypedEvent, replica_id=WRITER_PREFIX + "b")
+        untyped = journal.replicated_event_stream(
+            STREAM_ID, UntypedEvent, replica_id=WRITER_PREFIX + "b", follows="observed"
+        )
         await untyped.persist(UntypedEvent("calliope.keys", {"content": {"type": "made", "keys": 7}}))
         await people(a).persist(BOTH[1])
         assert await emails(a, 2) == [ADA, GRACE]
@@ -158,7 +162,7 @@ async def test_foreign_and_invalid_events_in_the_stream_of_keys_are_ignored(clus
 @pytest.mark.slow
 async def test_only_a_new_person_adds_to_the_stream_of_keys(cluster):
     async with cluster.journal("a") as journal:
-        stream = journal.replicated_event_stream("people", Happened, replica_id="a")
+        stream = journal.replicated_event_stream("people", Happened, replica_id="a", follows="observed")
         with pytest.raises(ValueError, match="the name of a person"):
             await stream.persist([BOTH[0], Registered("x" * 513, ADA)])
         assert await journal.streams().run_collect() == []

@@ -50,7 +50,7 @@ async def test_readers_writers_snapshots_and_views_never_ask_the_store_on_the_ev
         now = [journal.keyring._now()]
         journal.keyring._now = lambda: now[0]
         plain = journal.event_stream("plain", Happened)
-        shared = journal.replicated_event_stream("shared", Happened, replica_id="a")
+        shared = journal.replicated_event_stream("shared", Happened, replica_id="a", follows="observed")
         decider = Decider(initial="", decide=lambda event, _: event, evolve=lambda _, event: event.email)
         customers = Repository(journal, decider, Registered, state_type=str, snapshot_every=1)
         ada = Registered("ada", ADA)
@@ -101,7 +101,9 @@ async def test_the_event_loop_does_not_ask_after_a_long_wait(keys, monkeypatch):
     async with Journal.open("memory://", keys=keys) as journal:
         make_slow(journal, keys, monkeypatch)
         plain = journal.event_stream("plain", Happened)
-        shared, other = (journal.replicated_event_stream("shared", Happened, replica_id=each) for each in "ab")
+        shared, other = (
+            journal.replicated_event_stream("shared", Happened, replica_id=each, follows="observed") for each in "ab"
+        )
         ada = Registered("ada", ADA)
         assert (await plain.persist(ada)).records[0].data == ada
         assert (await journal.persist_all(plain.change(ada)))[0].records[0].data == ada

@@ -40,7 +40,7 @@ async def test_stored_envelopes_and_notices_are_understood(tmp_path):
     with tarfile.open(STORED / "shared-keys-1.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     async with opened(tmp_path) as journal:
-        people = journal.replicated_event_stream("people", Happened, replica_id="b")
+        people = journal.replicated_event_stream("people", Happened, replica_id="b", follows="observed")
         assert await people.query().run_collect() == [Registered("ada", ""), Registered("grace", GRACE)]
         assert await journal.forget("grace") == 1
         assert await people.query(1).run_collect() == [Registered("grace", "")]

@@ -41,7 +41,7 @@ class Cluster:
 
 
 def chat(node: Node, stream_id: str = "chat"):
-    return node.journal.replicated_event_stream(stream_id, Said, replica_id=node.replica_id)
+    return node.journal.replicated_event_stream(stream_id, Said, replica_id=node.replica_id, follows="observed")
 
 
 def chats(node: Node):

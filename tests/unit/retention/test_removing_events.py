@@ -115,7 +115,9 @@ async def test_a_read_only_journal_removes_nothing(tmp_path):
 
 
 async def test_replicated_and_reserved_streams_stay(site, bare):
-    await bare.replicated_event_stream("r", UntypedEvent, replica_id="x").persist([UntypedEvent("Counted", 1)] * 2)
+    await bare.replicated_event_stream("r", UntypedEvent, replica_id="x", follows="observed").persist(
+        [UntypedEvent("Counted", 1)] * 2
+    )
     await write(bare, ["calliope:own"] * 2)
     await write(bare, ["former-timer"] * 2, "calliope.timer.set")
     site.day = 2

@@ -46,7 +46,7 @@ async def covered(replica) -> list[int]:
 async def save_now(replica, policy=all_stand) -> None:
     """Save a snapshot as if the newest events had arrived just after a command."""
     snapshots = SharedSnapshots(replica.journal, CHAT, policy, Said, tuple[str, ...], 2)
-    stream = replica.journal.replicated_event_stream("chat", Said, replica_id=replica.name)
+    stream = replica.journal.replicated_event_stream("chat", Said, replica_id=replica.name, follows="observed")
     await snapshots.save(stream, await snapshots.resumed(stream), 0)
 
 
@@ -212,7 +212,9 @@ async def test_partial_functions_and_objects_are_told_apart_as_policies(anna, be
 
 async def test_damaged_snapshots_are_ignored_with_a_warning_and_newer_formats_without_one(anna):
     await anna.say("abcd")
-    stream = anna.journal.replicated_event_stream(snapshots_id("chat"), UntypedEvent, replica_id="other")
+    stream = anna.journal.replicated_event_stream(
+        snapshots_id("chat"), UntypedEvent, replica_id="other", follows="observed"
+    )
     [good] = await stream.query().run_collect()
     await stream.persist(UntypedEvent(TYPE_NAME, {}, schema_version=2))
     assert await anna.loaded() == "abcd"
@@ -231,9 +233,9 @@ async def test_a_covered_change_that_does_not_count_causes_no_conflict_but_must_
         await anna.take_from(ben)
         await save_now(anna, first_stands)
         [snapshot] = await snapshots_in(anna.journal)
-        await cy.journal.replicated_event_stream(snapshots_id("chat"), SharedSnapshot, replica_id="cy").persist(
-            snapshot
-        )
+        await cy.journal.replicated_event_stream(
+            snapshots_id("chat"), SharedSnapshot, replica_id="cy", follows="observed"
+        ).persist(snapshot)
         assert snapshot.covered == {"anna": 2, "ben": 1}
         for replica in (anna, cy):
             assert await replica.loaded(conflict_policy=first_stands) == "abcd"

@@ -122,7 +122,7 @@ class Story:
         if self.has_keys:
             node = await self._one_of(customer.writers).start()
             customer.people.append(guest := str(next(self.numbers)))
-            stays = node.journal.replicated_event_stream("stays", Stay, replica_id=node.replica_id)
+            stays = node.journal.replicated_event_stream("stays", Stay, replica_id=node.replica_id, follows="observed")
             await stays.persist(Stay(guest, "Main Street"))
 
     async def switch(self, customer: Customer) -> None:

@@ -49,7 +49,9 @@ async def test_each_event_of_a_request_gets_its_own_tags_and_those_of_the_call(t
 async def test_repositories_replicated_streams_and_plain_data_store_the_tags():
     async with Journal.open("memory://") as journal:
         await Repository(journal, Decider(0, lambda c, _: c, lambda s, _: s), Lent).execute("a", Lent(["a"]))
-        await journal.replicated_event_stream("b", Lent, replica_id="r").persist([Lent(["a"]), Lent(["a"])])
+        await journal.replicated_event_stream("b", Lent, replica_id="r", follows="observed").persist(
+            [Lent(["a"]), Lent(["a"])]
+        )
         await journal.event_stream("c", UntypedEvent).persist(UntypedEvent("tagging.lent", {"books": ["a"]}))
         assert await tags_in(journal) == [["book:a", "loan"]] * 4
 
@@ -57,7 +59,9 @@ async def test_repositories_replicated_streams_and_plain_data_store_the_tags():
 async def test_one_request_to_a_replicated_stream_cannot_have_different_tags():
     async with Journal.open("memory://") as journal:
         with pytest.raises(ValueError, match="persist them one by one"):
-            await journal.replicated_event_stream("b", Lent, replica_id="r").persist([Lent(["a"]), Lent(["b"])])
+            await journal.replicated_event_stream("b", Lent, replica_id="r", follows="observed").persist(
+                [Lent(["a"]), Lent(["b"])]
+            )
         assert await journal.head() == 0
 
 

@@ -38,7 +38,7 @@ def test_a_new_event_at_the_position_of_a_lost_one_gets_another():
 
 async def test_copies_and_exports_keep_it(journal: Journal):
     await journal.event_stream("plain", Paid).persist([Paid(1), Paid(2)], event_id="run-1")
-    shared = journal.replicated_event_stream("shared", Paid, replica_id="berlin")
+    shared = journal.replicated_event_stream("shared", Paid, replica_id="berlin", follows="observed")
     await shared.persist([Paid(1), Paid(2)], event_id="run-1")
     expected = await unique_ids(journal)
     assert len(set(expected)) == 4

@@ -239,7 +239,7 @@ async def test_no_event_gets_a_key_that_is_left_only_in_memory(path, monkeypatch
     monkeypatch.setattr(keyring, "CHECK_SECONDS", math.inf)
     KeyFile(path.with_name("backup")).close()
     async with Journal.open(path, keys=path.with_name("keys.db")) as journal:
-        replicated = partial(journal.replicated_event_stream, replica_id="a")
+        replicated = partial(journal.replicated_event_stream, replica_id="a", follows="observed")
         stream = (replicated if is_replicated else journal.event_stream)("s", Joined)
         await stream.persist(Joined("ann", "ann@example.org"))
         lose(path.with_name("keys.db"))

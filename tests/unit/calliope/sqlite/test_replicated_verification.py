@@ -29,7 +29,9 @@ async def path(tmp_path: Path) -> Path:
         await journal.event_stream("s", OrderEvent).persist(ItemAdded("plain"))
         await store.receive([*entries_of("paris~1", 1, 2, 3, 4), log_entry("rome~1", 1, "events", [events()])])
         for replica_id in ("berlin", "vienna"):
-            stream = journal.replicated_event_stream(f"of {replica_id}", OrderEvent, replica_id=replica_id)
+            stream = journal.replicated_event_stream(
+                f"of {replica_id}", OrderEvent, replica_id=replica_id, follows="observed"
+            )
             await stream.persist(ItemAdded("a"), event_id="id", tags="red")
         change = events("of berlin", writer="rome")
         named = msgspec.structs.replace(change, event_id="id")

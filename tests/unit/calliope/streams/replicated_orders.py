@@ -8,7 +8,7 @@ from tests.unit.calliope.orders import OrderEvent
 
 
 def stream(journal: Journal, replica_id: str, stream_id: str = "order-17") -> ReplicatedEventStream[OrderEvent]:
-    return journal.replicated_event_stream(stream_id, OrderEvent, replica_id=replica_id)
+    return journal.replicated_event_stream(stream_id, OrderEvent, replica_id=replica_id, follows="observed")
 
 
 def skus(records: object) -> list[str]:

@@ -123,7 +123,7 @@ async def test_a_bookmark_needs_one_record_and_an_open_journal():
 async def test_a_call_that_takes_only_integers_says_what_to_use(journal):
     bookmark = await place(journal, 1)
     plain, derived = journal.event_stream("order-1", Placed), DerivedStream(journal, "all")
-    shared = journal.replicated_event_stream("shared", Placed, replica_id="oslo")
+    shared = journal.replicated_event_stream("shared", Placed, replica_id="oslo", follows="observed")
     calls = [derived.query, derived.live_query, shared.conflicts]
     calls += [getattr(each, name) for each in (plain, shared) for name in ("query", "live_query", "live_records")]
     calls += [lambda text: journal.records("0", until=text), lambda text: journal.newest_records(until=text)]

@@ -1,6 +1,5 @@
 """A writer chooses whether its events follow all that the journal holds, or only what it has observed."""
 
-import logging
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from itertools import count
@@ -83,33 +82,19 @@ async def test_writes_that_share_a_commit_follow_one_another(journal):
     assert [sum(record.version.values()) for record in records] == [1, 2, 3, 4]
 
 
-@pytest.mark.parametrize(("follows", "warning_count"), [(None, 1), ("observed", 0)])
-async def test_only_a_handle_that_was_not_told_warns_and_once_for_each_journal(two, caplog, follows, warning_count):
-    for journal in two:
-        caplog.clear()
-        await edit(journal, "ana", "open", "failed")
-        for name in ("ben", "cleo"):
-            await handle(journal, name, follows).persist(StatusSet("passed"))
-        assert await status_in(journal) == "failed"
-        warnings = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
-        assert len(warnings) == warning_count
-        for warning in warnings:
-            assert "event 3 of stream 'inspection'" in warning
-            assert "before event 2 of replica 'ana'" in warning
-            assert 'follows="journal"' in warning
-
-
-async def test_a_handle_that_has_read_warns_only_when_its_event_loses(two, caplog):
-    journal = two[0]
-    ben = handle(journal, "ben")
-    await edit(journal, "ana", "open")
-    await ben.persist(StatusSet("started"))  # concurrent, but it wins by its time
-    await ben.query().run_drain()
-    assert (await status_in(journal), caplog.text) == ("started", "")
-    await edit(journal, "ana", "one", "two", "three", "failed")
-    await ben.persist(StatusSet("passed"))
-    assert await status_in(journal) == "failed"
-    assert 'follows="journal"' in caplog.text
+@pytest.mark.parametrize("options", [{}, {"expected_version": 0}, {"event_id": "stored"}])
+@pytest.mark.parametrize("count", [0, 1])
+async def test_a_handle_without_follows_only_reads(memory_journal, options, count):
+    if count:
+        await handle(memory_journal, "ana", "journal").persist(StatusSet("open"), event_id="stored")
+    reader = handle(memory_journal, "ana")
+    latest = ConcurrentVersions(await reader.records().run_collect())
+    message = r'only reads.*nothing was written.*follows="journal".*follows="observed"'
+    with pytest.raises(TypeError, match=message):
+        await reader.persist(StatusSet("passed"), **options)
+    with pytest.raises(TypeError, match=message):
+        await latest.resolve(reader, StatusSet("passed"), **options)
+    assert len(latest) == await reader.sequence_number() == count
 
 
 async def test_another_value_is_refused(memory_journal):

@@ -20,7 +20,9 @@ class Noted:
 
 async def test_each_write_succeeds_or_fails_for_itself() -> None:
     async with Journal.open("memory://") as journal:
-        await journal.replicated_event_stream("shared", Noted, replica_id="berlin").persist(Noted("from Berlin"))
+        await journal.replicated_event_stream("shared", Noted, replica_id="berlin", follows="observed").persist(
+            Noted("from Berlin")
+        )
         writes = [
             journal.event_stream(stream_id, Noted).prepared(
                 Noted(stream_id), event_id=stream_id, metadata={"by": "test"}

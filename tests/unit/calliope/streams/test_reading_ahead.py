@@ -31,6 +31,8 @@ class Edited:
 @pytest.mark.anyio
 async def test_a_loop_directly_on_a_query_has_got_all_that_its_handle_has_observed():
     async with Journal.open("memory://") as journal:
-        berlin, lisbon = (journal.replicated_event_stream("p", Edited, replica_id=each) for each in "bl")
+        berlin, lisbon = (
+            journal.replicated_event_stream("p", Edited, replica_id=each, follows="observed") for each in "bl"
+        )
         await berlin.persist([Edited(number) for number in range(40)])
         assert [lisbon.observed["b"] async for _ in lisbon.query()] == list(range(1, 41))

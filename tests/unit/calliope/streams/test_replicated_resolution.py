@@ -15,7 +15,7 @@ pytestmark = pytest.mark.anyio
 
 
 def price(journal: Journal, replica_id: str) -> ReplicatedEventStream[OrderEvent]:
-    return journal.replicated_event_stream("price-17", OrderEvent, replica_id=replica_id)
+    return journal.replicated_event_stream("price-17", OrderEvent, replica_id=replica_id, follows="observed")
 
 
 async def latest_of(journal: Journal) -> ConcurrentVersions[OrderEvent]:
@@ -130,7 +130,7 @@ async def test_a_resolution_can_require_that_no_event_arrived_meanwhile(memory_j
 
 async def test_events_of_another_stream_are_not_resolved_here(memory_journal: Journal):
     await price(memory_journal, "berlin").persist(Paid(1))
-    other = memory_journal.replicated_event_stream("other", OrderEvent, replica_id="berlin")
+    other = memory_journal.replicated_event_stream("other", OrderEvent, replica_id="berlin", follows="observed")
     with pytest.raises(ValueError, match="does not belong to stream 'other'"):
         await (await latest_of(memory_journal)).resolve(other, ItemAdded("x"))
     assert await other.sequence_number() == 0

@@ -184,7 +184,7 @@ async def test_a_program_without_classes_gets_no_warning(journal, caplog):
 
 
 async def test_a_replicated_event_of_an_unknown_type_is_noticed(journal):
-    stream = journal.replicated_event_stream("shared", UntypedEvent, replica_id="berlin")
+    stream = journal.replicated_event_stream("shared", UntypedEvent, replica_id="berlin", follows="observed")
     await stream.persist(UntypedEvent("BookedWithVoucher", {}), tags="seat:7")
     with pytest.raises(UnknownEventTypeError):
         await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown=()))

@@ -52,7 +52,9 @@ async def test_later_rows_wait_for_a_parked_one_or_are_said_to_overtake_it(
         await journal.event_stream("catalogue", Placed).persist(Placed(-1))
         await journal.delete_stream("catalogue", close=True)
     else:
-        await journal.replicated_event_stream("catalogue", Placed, replica_id="a").persist(Placed(-1))
+        await journal.replicated_event_stream("catalogue", Placed, replica_id="a", follows="observed").persist(
+            Placed(-1)
+        )
     relay, head = shop.relay(journal), await journal.head()
     for number, stream_id in enumerate(["order-1", "order-2", "catalogue", "order-1", "order-3"]):
         shop.add(stream_id, number)

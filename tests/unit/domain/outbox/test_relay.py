@@ -92,7 +92,7 @@ async def test_an_idle_relay_gives_up_its_turn_and_only_reads(shop, memory_journ
 
 @pytest.mark.slow
 async def test_a_refused_row_stays_and_holds_back_only_its_stream(shop, journal, caplog):
-    await journal.replicated_event_stream("shared", Placed, replica_id="a").persist(Placed(0))
+    await journal.replicated_event_stream("shared", Placed, replica_id="a", follows="observed").persist(Placed(0))
     (refused,) = shop.add("shared", 1)
     damaged, _ = shop.add("order-1", 2, 3)
     shop.execute(f"UPDATE calliope_outbox SET events = x'0000000090' WHERE event_id = '{damaged}'")

@@ -165,7 +165,7 @@ async def test_skipping_an_event_does_not_skip_others(sites: Any) -> None:
 @pytest.mark.parametrize("is_judged", [True, False])
 async def test_an_event_that_cannot_be_read_is_skipped_in_the_agreed_order_too(sites: Any, is_judged: bool) -> None:
     journals, repositories = sites
-    foreign = journals[0].replicated_event_stream("account-1", UntypedEvent, replica_id="rome")
+    foreign = journals[0].replicated_event_stream("account-1", UntypedEvent, replica_id="rome", follows="observed")
     unread = await foreign.persist([UntypedEvent("Deposited", {"sum": n}) for n in (7, 8)])
     await repositories[1].execute("account-1", Withdraw(3))
     await exchange(*journals)

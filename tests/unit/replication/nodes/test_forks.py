@@ -141,7 +141,9 @@ async def test_a_fork_of_the_log_from_before_the_first_node_is_reported(opened, 
     async def write(folder, text):
         (tmp_path / folder).mkdir(exist_ok=True)
         async with Journal.open(tmp_path / folder / "journal.db") as journal:
-            await journal.replicated_event_stream("notes", Noted, replica_id="writer").persist(Noted(text))
+            await journal.replicated_event_stream("notes", Noted, replica_id="writer", follows="observed").persist(
+                Noted(text)
+            )
 
     await write("one", "a")
     shutil.copytree(tmp_path / "one", tmp_path / "other")

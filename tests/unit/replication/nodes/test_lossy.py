@@ -77,7 +77,7 @@ async def test_a_question_that_is_lost_on_a_quiet_connection_is_repeated(lose):
 async def test_a_request_that_is_lost_after_a_part_of_a_snapshot_was_stored_is_repeated(lose, monkeypatch, tmp_path):
     monkeypatch.setattr(round_trips, "FIRST_SECONDS", NEVER)
     async with Node.open(tmp_path / "depot.db", replica_id="depot") as depot:
-        stream = depot.journal.replicated_event_stream("s", Written, replica_id="depot")
+        stream = depot.journal.replicated_event_stream("s", Written, replica_id="depot", follows="observed")
         for name in "abc":
             await stream.persist(Written(name))
         await depot.replicator.update("trips", GCounter, GCounter.increment)

@@ -47,13 +47,13 @@ async def test_sales_of_two_empty_journals_have_different_ids_and_are_reported(t
         for product in ("tea", "rum"):
             assert "different events" not in caplog.text
             async with Journal.open(tmp_path / product) as plain:
-                sales = plain.replicated_event_stream("sales", UntypedEvent, replica_id="till")
+                sales = plain.replicated_event_stream("sales", UntypedEvent, replica_id="till", follows="observed")
                 reply = await sales.persist(UntypedEvent("Sold", product))
                 assert reply.version.to_dict() == {"till": 1}
                 ids.append(reply.records[0].id)
             async with till_of(network, tmp_path / product) as till:
                 await till.wait_until_held(2, timeout=60)
-        sales = office.journal.replicated_event_stream("sales", UntypedEvent, replica_id="office")
+        sales = office.journal.replicated_event_stream("sales", UntypedEvent, replica_id="office", follows="observed")
         assert [record.id for record in await sales.records().run_collect()] == ids
     assert ids[0] != ids[1]
     assert "stream 'sales' has different events with the number 1 of writer 'till'" in caplog.text

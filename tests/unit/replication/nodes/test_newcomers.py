@@ -54,14 +54,14 @@ async def check(node, count):
 async def test_a_newcomer_is_given_states_and_everything_after_them(tmp_path):
     count = 2 * LOG_KEPT_BYTES // LARGE
     async with MemoryNetwork() as network, node_on(network, tmp_path / "a.db", "a") as a:
-        events = a.journal.replicated_event_stream("room", UntypedEvent, replica_id="a")
+        events = a.journal.replicated_event_stream("room", UntypedEvent, replica_id="a", follows="observed")
         await events.persist([UntypedEvent("Said", {"what": "hello"})])
         await write(a, range(count))
         await compact(a)
         await write(a, range(count, count + 2))
         async with node_on(network, tmp_path / "b.db", "b", "a") as b:
             await check(b, count + 2)
-            said = b.journal.replicated_event_stream("room", UntypedEvent, replica_id="b")
+            said = b.journal.replicated_event_stream("room", UntypedEvent, replica_id="b", follows="observed")
             assert len(await said.query().run_collect()) == 1
             await b.replicator.update("all", ORSet, lambda elements: elements.add(count + 2), replicas=2, timeout=LONG)
         assert a.refusals == 0

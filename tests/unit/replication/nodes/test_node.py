@@ -205,8 +205,8 @@ async def test_the_largest_list_of_events_that_may_be_persisted_reaches_other_re
         node_of(network, "berlin") as berlin,
         node_of(network, "lisbon", ("berlin",)) as lisbon,
     ):
-        here = berlin.journal.replicated_event_stream("room", UntypedEvent, replica_id="berlin")
-        there = lisbon.journal.replicated_event_stream("room", UntypedEvent, replica_id="lisbon")
+        here = berlin.journal.replicated_event_stream("room", UntypedEvent, replica_id="berlin", follows="observed")
+        there = lisbon.journal.replicated_event_stream("room", UntypedEvent, replica_id="lisbon", follows="observed")
         await here.persist([large] * (REQUEST_BYTES_MAX // 700_100))
         await berlin.wait_until_held(2, timeout=60)
         assert await there.sequence_number() == await here.sequence_number()
@@ -221,7 +221,9 @@ async def test_a_message_that_is_too_large_for_any_peer_is_logged_and_the_node_c
     ):
         await lisbon.replicator.update("visits", GCounter, lambda visits: visits.increment(), replicas=2)
         large = UntypedEvent("Said", {"text": "x" * 200_000})
-        await berlin.journal.replicated_event_stream("room", UntypedEvent, replica_id="berlin").persist(large)
+        await berlin.journal.replicated_event_stream(
+            "room", UntypedEvent, replica_id="berlin", follows="observed"
+        ).persist(large)
         with anyio.fail_after(20):
             while "lisbon cannot be served: a Entries must have at most 100000 bytes" not in caplog.text:
                 await anyio.lowlevel.checkpoint()
@@ -253,9 +255,11 @@ async def test_a_peer_that_does_not_read_is_disconnected_and_the_log_says_so(mon
 
 async def test_one_can_wait_until_enough_replicas_hold_persisted_events():
     async with MemoryNetwork() as network, node_of(network, "berlin") as berlin:
-        here = berlin.journal.replicated_event_stream("room", UntypedEvent, replica_id="berlin")
+        here = berlin.journal.replicated_event_stream("room", UntypedEvent, replica_id="berlin", follows="observed")
         async with node_of(network, "lisbon", ("berlin",)) as lisbon:
-            there = lisbon.journal.replicated_event_stream("room", UntypedEvent, replica_id="lisbon")
+            there = lisbon.journal.replicated_event_stream(
+                "room", UntypedEvent, replica_id="lisbon", follows="observed"
+            )
             for number in range(1, 4):
                 await here.persist(UntypedEvent("Said", {}))
                 await berlin.wait_until_held(2, timeout=20)

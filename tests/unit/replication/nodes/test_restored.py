@@ -165,7 +165,7 @@ async def test_an_entry_is_not_committed_while_the_earlier_mark_still_counts(tmp
 
 
 async def note(journal: Journal, text: str) -> None:
-    await journal.replicated_event_stream("notes", Noted, replica_id="watch").persist(Noted(text))
+    await journal.replicated_event_stream("notes", Noted, replica_id="watch", follows="observed").persist(Noted(text))
 
 
 async def note_as_guest(path: Path, text: str) -> dict[str, int]:
@@ -192,7 +192,7 @@ async def test_other_processes_that_run_together_have_a_log_each_and_observe_the
         for _ in range(3):
             async with Journal.open(watch) as one, Journal.open(watch) as other:
                 for journal in (other, node.journal, one):
-                    stream = journal.replicated_event_stream("notes", Noted, replica_id="watch")
+                    stream = journal.replicated_event_stream("notes", Noted, replica_id="watch", follows="observed")
                     assert not (await stream.persist(Noted("a"))).concurrent_update_detected
                 vector = one.store.vector
     assert [number for _, number in vector.items()] == [3, 3, 3]

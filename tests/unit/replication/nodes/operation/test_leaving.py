@@ -132,7 +132,7 @@ async def test_the_keys_of_personal_data_are_handed_over(network):
 async def test_a_removed_node_refuses_every_replicated_write_also_after_a_restart(network, tmp_path):
     async def check(node):
         held = node.journal.store.vector
-        stream = node.journal.replicated_event_stream("r", UntypedEvent, replica_id="b")
+        stream = node.journal.replicated_event_stream("r", UntypedEvent, replica_id="b", follows="observed")
         for write in (
             lambda: count(node),
             lambda: node.replicator.delete("n"),
@@ -168,7 +168,9 @@ async def test_leaving_reports_what_another_process_wrote_after_the_handover(net
             while (await states(b))["b"] != "removed":  # noqa: ASYNC110 - no event
                 await anyio.sleep(0.02)
         async with Journal.open(tmp_path / "b.db") as other:
-            await other.replicated_event_stream("r", UntypedEvent, replica_id="b").persist(UntypedEvent("Said", 1))
+            await other.replicated_event_stream("r", UntypedEvent, replica_id="b", follows="observed").persist(
+                UntypedEvent("Said", 1)
+            )
         with pytest.raises(HandoverError, match="another process wrote to its journal meanwhile"):
             await b.leave()
         assert await counted(a) == 1

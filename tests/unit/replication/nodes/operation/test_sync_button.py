@@ -143,7 +143,9 @@ async def test_events_from_before_the_first_node_are_unsynced_under_the_id_of_an
         return store
 
     async with Journal(opened) as journal:
-        await journal.replicated_event_stream("notes", Noted, replica_id="hub").persist(Noted("early"))
+        await journal.replicated_event_stream("notes", Noted, replica_id="hub", follows="observed").persist(
+            Noted("early")
+        )
         cluster.stores["device"] = copy_of(store)
     await cluster.start("hub")
     with monkeypatch.context() as patch:

@@ -251,7 +251,9 @@ class Enrolled:
 @in_virtual_time
 async def test_a_confirmed_event_is_not_synced_while_its_encryption_key_has_to_be_sent(cluster):
     device = await cluster.start("device", keys=True)
-    await device.journal.replicated_event_stream("people", Enrolled, replica_id="device").persist(Enrolled("1", "Ana"))
+    await device.journal.replicated_event_stream("people", Enrolled, replica_id="device", follows="observed").persist(
+        Enrolled("1", "Ana")
+    )
     with pytest.MonkeyPatch.context() as patch:
         refuse_entries(patch, cluster.stores["device"])  # so the hub's request for keys does not arrive
         await cluster.start("hub", "device", keys=True)

@@ -123,7 +123,7 @@ async def test_changes_have_the_results_that_they_have_on_a_node(workers):
             for each in (worker, node.replicator):
                 await (each.update(key, crdt_type, function) if function else each.delete(key))
             here, there = await worker.find(key), await node.replicator.find(key)
-            assert (type(here), here and here.value) == (type(there), there and there.value)
+            assert (type(here), getattr(here, "value", None)) == (type(there), getattr(there, "value", None))
         assert await workers[1].keys().run_collect() == await node.replicator.keys().run_collect()
     await workers[1].expire("map", 0)
     assert await workers[0].keys(after="m").run_collect() == ["set", "stock", "text"]

@@ -85,5 +85,5 @@ async def test_a_request_that_is_lost_after_a_part_of_a_snapshot_was_stored_is_r
         await replica_store_of(depot).forget_operations(through=replica_store_of(depot).checkpoint)
     sent = lose(lambda message: isinstance(message, SnapshotRequest) and message.cursor.after_position > 0)
     async with depot_and_van(tmp_path / "depot.db") as (_, van):
-        await van.replicator.wait_until("trips", bool, 5)
+        await van.replicator.wait_until("trips", lambda trips: trips.value > 0, 5)
         assert sent[0] == sent[1]

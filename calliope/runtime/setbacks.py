@@ -22,7 +22,7 @@ REFUSED = "the journal has lost events on which this request may rely; nothing w
 
 REMEDY = (
     "Reload what has read the lost events from a live query without a bookmark, or from a feed without records_of or"
-    " checked_ids"
+    " with checked_ids=false"
 )
 """Ends the log line of a setback. Nothing else tells these readers."""
 

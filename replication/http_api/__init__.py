@@ -35,7 +35,8 @@ the same keys and streams by a parameter, which is the only way to reach the key
 
 A refusal is `{"error": "one sentence"}` and facts: 400 the request is wrong, 401 and 403 the caller may not do this,
 404 not found, 409 a conflict with stored data, 410 the events were archived, 412 the condition in If-Match does
-not hold, 413 too large, 503 try again later, 504 too few replicas answered in time (the answer names those that did).
+not hold, 413 too large, 422 the `Idempotency-Key` belongs to other data, 503 try again later, 504 too few replicas
+answered in time (the answer names those that did).
 
 Positions and sequence numbers are those of the node that answers; other nodes store events in another order.
 

@@ -103,7 +103,7 @@ def test_a_node_works_behind_nginx_under_a_path_with_shared_connections(tmp_path
             assert ["withdrawn" in line["error"] for line in lines] == [True]
             assert "/stream/events?name=" in ask(f"{public}/streams/shop%2F1/events")[1]["error"]
         with nginx(url, path="/a/b", lines=f"if ($request_uri ~ ^/a/b(/.*)) {{ proxy_pass {url}$1; }}") as public:
-            assert ask(f"{public}/streams/shop%2F1/events?limit=1")[1]["next"] == 1  # as the manual advises
+            assert ask(f"{public}/streams/shop%2F1/events?limit=1")[1]["next"].startswith("1-")  # as the manual advises
 
 
 def test_the_api_works_on_a_unix_socket_behind_nginx():

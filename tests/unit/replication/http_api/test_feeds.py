@@ -9,6 +9,7 @@ import pytest
 from aiohttp import ClientError, ClientSession
 
 from calliope import CorruptRecordError, UntypedEvent
+from calliope.web import feed_id
 from crdts import RGA, ORSet, Text
 from replication import Node
 from replication.http_api import feeds
@@ -77,16 +78,25 @@ async def test_server_sent_events_continue_where_the_client_was_disconnected():
     async with api() as berlin:
         for text in "123":
             await say(berlin, text)
+        room = berlin.node.journal.replicated_event_stream("room", UntypedEvent, replica_id="berlin")
         async with feed(berlin, "/streams/room/feed", Accept="text/event-stream") as response:
             assert response.content_type == "text/event-stream"
             assert await next_line(response) == ":"
-            assert await next_line(response) == "id: 1"
+            assert await next_line(response) == f"id: {await feed_id(room, 1)}"
             data = await next_line(response)
             assert json.loads(data.removeprefix("data: "))["data"] == {"text": "1"}
         again = {"Accept": "text/event-stream", "Last-Event-ID": "2"}
         async with feed(berlin, "/streams/room/feed", **again) as response:
-            assert await next_line(response) == ":"
-            assert await next_line(response) == "id: 3"
+            lines = [await next_line(response) for _ in range(3)]
+            assert lines == [f"id: {await feed_id(room, 2)}", ":", f"id: {await feed_id(room, 3)}"]
+
+
+async def test_a_client_can_ask_for_bare_numbers():
+    async with api() as berlin:
+        await say(berlin, "1")
+        async with feed(berlin, "/feed?checked_ids=false", Accept="text/event-stream") as response:
+            assert [await next_line(response) for _ in range(2)] == [":", "id: 1"]
+        assert (await berlin.get("/events", limit="1", checked_ids="false"))["next"] == 1
 
 
 @pytest.mark.parametrize("after", ["0", "now"])
@@ -94,10 +104,10 @@ async def test_a_checked_id_is_refused_after_its_stream_began_again(after):
     async with api() as berlin:
         room, said = berlin.node.journal.event_stream("room", UntypedEvent), UntypedEvent("Said", {"text": "old"})
         await room.persist(said)
-        path = "/streams/room/feed?checked_ids=true&after="
+        path = "/streams/room/feed?after="
         async with feed(berlin, path + after, Accept="text/event-stream") as response:
             while not (line := await next_line(response)).startswith("id: 1"):
-                assert line in ("id: 0", ":")
+                assert line == ":"
         last = line.removeprefix("id: ")
         await room.persist(said)
         ways = [(path + after, {"Last-Event-ID": last}), (path + last, {})]
@@ -114,7 +124,7 @@ async def test_a_checked_id_is_refused_after_its_stream_began_again(after):
 
 @pytest.mark.parametrize("route", ["/events", "/streams/room/events"])
 async def test_a_page_continues_after_an_id_only_if_it_names_the_same_event(route):
-    path = f"{route}?checked_ids=true&after="
+    path = f"{route}?after="
     async with api() as berlin, api() as other:
         for server, texts in ((berlin, "12"), (other, "34")):
             room = server.node.journal.event_stream("room", UntypedEvent)
@@ -132,7 +142,7 @@ async def test_json_lines_continue_after_a_feed_id_or_a_bare_number(caplog, flag
     async with api() as berlin:
         for text in "12":
             await say(berlin, text)
-        async with feed(berlin, "/feed?checked_ids=true") as response:
+        async with feed(berlin, "/feed") as response:
             first = await next_element(response)
         for name in ("feed_id", "position"):
             async with feed(berlin, f"/feed?after={first[name]}{flag}") as response:
@@ -145,12 +155,12 @@ async def test_a_checked_id_is_refused_by_a_journal_with_another_event_at_its_po
         for text in "12":
             await say(berlin, text)
             await say(other, f"other {text}")
-        async with feed(berlin, "/feed?checked_ids=true", Accept="text/event-stream") as response:
-            lines = [await next_line(response) for _ in range(3)]
-        last = {"Last-Event-ID": lines[2].removeprefix("id: ")}
-        async with feed(berlin, "/feed?checked_ids=true", **last) as response:
+        async with feed(berlin, "/feed", Accept="text/event-stream") as response:
+            lines = [await next_line(response) for _ in range(2)]
+        last = {"Last-Event-ID": lines[1].removeprefix("id: ")}
+        async with feed(berlin, "/feed", **last) as response:
             assert await next_text(response) == "2"
-        async with other.client.get("/feed?checked_ids=true", headers=last) as response:
+        async with other.client.get("/feed", headers=last) as response:
             assert response.status == 409
 
 
@@ -331,7 +341,7 @@ async def test_a_token_for_a_prefix_neither_gets_nor_confirms_the_checksum_of_an
     ):
 
         async def first_id(after):
-            async with client.get(f"/feed?checked_ids=true&after={after}") as response:
+            async with client.get(f"/feed?after={after}") as response:
                 return (await response.content.readline()).decode()[4:-1].split("-") if response.ok else response.status
 
         for name in ("ben/pin", "ana/pin"):
@@ -346,7 +356,7 @@ async def test_a_token_for_a_prefix_neither_gets_nor_confirms_the_checksum_of_an
 async def test_a_checked_page_ends_with_an_id_and_a_page_beyond_the_end_is_empty(route, caplog):
     async with api() as berlin:
         await berlin.node.journal.event_stream("room", UntypedEvent).persist(UntypedEvent("Said", {}))
-        async with berlin.client.get(f"{route}?checked_ids=true&limit=1") as response:
+        async with berlin.client.get(f"{route}?limit=1") as response:
             page = await response.json()
         assert page["next"] == page["events"][0]["feed_id"]
         for after in (1, 2):
@@ -355,16 +365,16 @@ async def test_a_checked_page_ends_with_an_id_and_a_page_beyond_the_end_is_empty
     assert not caplog.messages
 
 
-async def test_a_feed_with_checked_ids_ends_at_a_setback():
+async def test_a_feed_ends_at_a_setback():
     async with api() as berlin:
         await say(berlin, "lost")
-        async with feed(berlin, "/feed?checked_ids=true") as response:
+        async with feed(berlin, "/feed") as response:
             assert await next_text(response) == "lost"
             berlin.node.journal.store.tail.go_back(0)
             assert "has lost the events after position 0" in (await next_element(response))["error"]
 
 
-@pytest.mark.parametrize("path", ["/feed?", "/streams/room/feed?", "/feed?checked_ids=true&"])
+@pytest.mark.parametrize("path", ["/feed?", "/streams/room/feed?", "/feed?checked_ids=false&"])
 async def test_a_feed_shows_its_start_only_if_asked_to(path):
     async with api() as berlin:
         await say(berlin, "before")

@@ -3,12 +3,14 @@
 import asyncio
 from hashlib import sha256
 
+import msgspec
 import pytest
 
 from calliope import UntypedEvent
 from replication import Node
 from replication.transports.memory import MemoryNetwork
 from tests.helpers.waiting import until
+from tests.unit.personal.people import ADA, Registered
 from tests.unit.replication.http_api.http_nodes import api, api_of, node_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
@@ -31,11 +33,58 @@ async def stored(shop):
 async def test_concurrent_requests_and_their_retries_store_each_type_once(tmp_path, kind):
     types = ["Paid", "Placed", "Sent"] * 3
     async with Node.open(tmp_path / "shop.db", replica_id="shop") as node, api_of(node) as shop:
-        sent = [append(shop, each, kind=kind, data={"sent_at": time}) for time, each in enumerate(types)]
+        sent = [append(shop, each, kind=kind, data={"order": 7}) for each in types]
         answers = await asyncio.gather(*sent)
         assert [answer["type"] for answer in answers] == types
         assert len({answer["id"] for answer in answers}) == 3
         assert sorted(await stored(shop)) == types[:3]
+
+
+@both_kinds
+@pytest.mark.parametrize(
+    "other", [{"data": {"litres": 5}}, {"data": {"litres": True}}, {"data": {}}, {"data": {"litres": 1}, "tags": ["b"]}]
+)
+async def test_a_key_with_other_data_is_refused_with_the_stored_event(kind, other):
+    async with api() as shop:
+        await append(shop, "Placed", kind=kind)
+        read = await append(shop, "Read", data={"litres": 1}, tags=["a"])
+        refused = await append(shop, "Read", status=422, **other)
+        assert (refused["stored"]["id"], refused["stored"]["data"]) == (read["id"], {"litres": 1})
+        assert await stored(shop) == ["Placed", "Read"]
+
+
+@both_kinds
+async def test_of_concurrent_requests_with_one_key_only_the_stored_one_is_acknowledged(tmp_path, kind):
+    async with Node.open(tmp_path / "shop.db", replica_id="shop") as node, api_of(node) as shop:
+
+        async def status_of(litres):
+            body, headers = {"type": "Read", "data": litres, "kind": kind}, {"Idempotency-Key": "night"}
+            async with shop.client.post("/streams/order/events", json=body, headers=headers) as answer:
+                return answer.status
+
+        statuses = await asyncio.gather(*map(status_of, range(4)))
+        [event] = (await shop.get("/events"))["events"]
+        assert statuses == [200 if litres == event["data"] else 422 for litres in range(4)]
+
+
+@pytest.mark.parametrize(
+    "value", [{"float": "nan"}, {"time": "2026-05-01T12:00:00+02:00"}, {"base64": "AAEC"}, {"entries": [[1, [2.0]]]}]
+)
+async def test_a_retry_is_recognised_whatever_its_values_and_the_order_of_its_fields(value):
+    async with api() as shop:
+        first = await append(shop, "Read", data={"a": value, "b": 1})
+        assert await append(shop, "Read", data={"b": 1, "a": value}) == first
+
+
+async def test_a_retry_is_compared_with_the_decrypted_fields_of_the_stored_event():
+    async with Node.open("memory://", replica_id="shop", keys="memory://") as node, api_of(node) as shop:
+        reply = await node.journal.event_stream("order", Registered).persist(
+            Registered("ada", ADA), event_id="checkout"
+        )
+        sent = msgspec.to_builtins(Registered("ada", ADA))
+        answer = await append(shop, reply.records[0].type, data=sent)
+        refused = await append(shop, reply.records[0].type, data=sent | {"email": "eve@example.org"}, status=422)
+        assert ADA not in f"{answer} {refused}"
 
 
 @both_kinds

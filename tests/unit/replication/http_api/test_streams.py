@@ -38,6 +38,7 @@ async def test_an_event_is_appended_and_read_with_its_place_and_context():
             "data": {"text": "hello"},
         }
         [read] = (await berlin.get("/streams/room/events"))["events"]
+        assert read.pop("feed_id").startswith("1-")
         assert {**read, "timestamp": ""} == {**appended, "timestamp": ""}
         assert await berlin.get("/streams") == {
             "streams": [{"stream_id": "room", "kind": "replicated", "events": 1}],
@@ -179,10 +180,10 @@ async def test_pages_name_the_start_of_the_next_one():
             await berlin.post("/streams/room/events", type="Said", data={"text": text})
             await berlin.post(f"/streams/room-{text}/events", type="Said", data={"text": text})
         first = await berlin.get("/streams/room/events", limit="2")
-        assert ([event["data"]["text"] for event in first["events"]], first["next"]) == (["a", "b"], 2)
-        assert await texts(berlin, after="2") == ["c"]
+        assert [event["data"]["text"] for event in first["events"]] == ["a", "b"]
+        assert await texts(berlin, after=first["next"]) == await texts(berlin, after="2") == ["c"]
         page = await berlin.get("/events", limit="4")
-        assert page["next"] == page["events"][-1]["position"]
+        assert page["next"] == page["events"][-1]["feed_id"]
         assert len((await berlin.get("/events", after=str(page["next"])))["events"]) == 2
         streams = await berlin.get("/streams", limit="2")
         assert ([stream["stream_id"] for stream in streams["streams"]], streams["next"]) == (
@@ -200,7 +201,8 @@ async def test_a_page_is_bounded_in_bytes():
         count = PAGE_BYTES_MAX // 700_000 + 3
         await berlin.node.journal.event_stream("large", UntypedEvent).persist([large] * count)
         page = await berlin.get("/streams/large/events")
-        assert page["next"] == len(page["events"]) == PAGE_BYTES_MAX // 700_000 + 1
+        assert page["next"] == page["events"][-1]["feed_id"]
+        assert len(page["events"]) == PAGE_BYTES_MAX // 700_000 + 1
         assert len((await berlin.get("/streams/large/events", after=str(page["next"])))["events"]) == 2
 
 

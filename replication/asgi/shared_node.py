@@ -79,7 +79,7 @@ class SharedNode(SharedApplication):
             options["files"] = Path(options["files"]).absolute()
         self._open = partial(Node.open, path or url, replica_id=replica_id, **options)
         self._open()  # checks the arguments in every worker, not only in the one that is elected; it opens nothing
-        self._tokens = tokens_of(token)
+        self._tokens = tokens_of(token) if token or isinstance(token, Tokens) else Tokens()
         self._page = page
         self._feeds_max = checked_number("feeds_max", feeds_max, minimum=1)
         self.replicator = SharedReplicator(self._key_socket)

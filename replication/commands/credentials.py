@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import click
 
+from replication.commands.own_token import HEADER
 from replication.commands.tls import TlsContexts, tls_contexts
 from replication.commands.token_files import (
     Warn,
@@ -96,7 +97,7 @@ class CredentialFiles:
 
 
 def access_options(command: Command) -> Command:
-    """Add the options that `access_of` takes, except --http-token-file, to a command."""
+    """Add --no-http-token, and the options that `access_of` takes except --http-token-file, to a command."""
     options = [
         click.option(
             "--http-rights-file",
@@ -115,6 +116,9 @@ def access_options(command: Command) -> Command:
             "--http-access",
             metavar="MODULE:FUNCTION",
             help="A function that takes an AccessRequest without a valid token, and returns its Rights or None.",
+        ),
+        click.option(
+            "--no-http-token", is_flag=True, help="Admit every user of this machine, and every client of a proxy on it."
         ),
     ]
     for option in reversed(options):
@@ -196,7 +200,7 @@ def read_tokens(
 
 
 def token_to_send(file: str) -> str:
-    """Return the token in a client's file.
+    """Return the token in a client's file, or in the file that a command has written for its own token.
 
     Raises:
         ValueError: the file is empty, too large, not text, or has several lines.
@@ -204,7 +208,7 @@ def token_to_send(file: str) -> str:
     """
     text = without_byte_order_mark(_read(file))
     try:
-        token = _stripped(file, text).decode()
+        token = _stripped(file, text).decode().removeprefix(HEADER)
     except UnicodeDecodeError:
         raise ValueError(f"{file} is not text in UTF-8; it must contain a token") from None
     if (number := second_line(text)) is not None:

@@ -29,6 +29,7 @@ from replication.commands.credentials import (
 )
 from replication.commands.journals import VARIABLE, archive_option, changes_option, check_is_no_file, checked_arguments
 from replication.commands.output import echo, log_to_terminal, note, progress
+from replication.commands.own_token import add_own_token, kept_for_owner
 from replication.commands.signals import received
 from replication.core.settings import Settings
 from replication.http_api.page.settings import PageSettings
@@ -165,6 +166,7 @@ def run_node(
     http_rights_file: str | None = None,
     http_origins: tuple[str, ...] = (),
     http_access: str | None = None,
+    no_http_token: bool = False,
     no_compression: bool = False,
 ) -> None:
     """Run a replica as a service, until SIGTERM or Ctrl-C.
@@ -172,9 +174,11 @@ def run_node(
     Other processes use it over HTTP: values, events, live feeds, /health, /ready and /metrics. GET / lists the routes.
     /ui is a web page that shows events, views and replicas. `calliope status` shows its cluster.
 
-    Without --secret-file or TLS, the replica listens on and connects to loopback addresses only. Without
-    --http-token-file, --http-rights-file or --http-access, it serves the HTTP API on a loopback address only. Clients
-    send the header "Authorization: Bearer" with the token.
+    Without --secret-file or TLS, the replica listens on and connects to loopback addresses only.
+
+    Clients of the HTTP API send the header "Authorization: Bearer" with a token. Without --http-token-file,
+    --http-rights-file or --http-access, the command serves on a loopback address only, and makes a token at each start.
+    It keeps that token in ~/.calliope, where `calliope status` finds it, and prints how to use it.
 
     --tls-certificate, --tls-key and --tls-ca must be used together. Replicas then use TLS, and both sides must show a
     certificate signed by --tls-ca. A replica that others connect to needs a certificate for the host name or address
@@ -196,6 +200,7 @@ def run_node(
         files = CredentialFiles(secret_file, http_token_file, tls_certificate, tls_key, tls_ca, http_rights_file)
         credentials = files.read(mistakes.append)
         tokens = access_of(http_token_file, http_rights_file, http_origins, http_access, mistakes.append)
+        own_token = add_own_token(tokens, http, is_open=no_http_token)
         checked_place(http, tokens)
         kept = data if is_on_server(data) else path_of(data)
         node = Node.open(
@@ -225,7 +230,7 @@ def run_node(
     reloading = partial(_reload_at_signals, files, credentials, node, tokens)
     served = serving(node, http, tokens, page=PageSettings(allow_changes))
     leave = partial(node.leave, leave_timeout, abandon_keys=abandon_keys) if leave_on_stop else None
-    if anyio.run(_run, node, served, reloading, archive_after_days, leave) == signal.SIGINT:
+    if anyio.run(_run, node, served, own_token, reloading, archive_after_days, leave) == signal.SIGINT:
         raise KeyboardInterrupt
     note("the node has stopped")
 
@@ -233,6 +238,7 @@ def run_node(
 async def _run(
     node: Node,
     served: AbstractAsyncContextManager[str],
+    own_token: str | None,
     reloading: Callable[[AsyncIterable[signal.Signals]], Coroutine[Any, Any, None]],
     archive_after_days: int | None,
     leave: Callable[[], Coroutine[Any, Any, None]] | None,
@@ -244,9 +250,11 @@ async def _run(
                 rule = RetentionRule("archive", older_than=timedelta(days=archive_after_days))
                 await stack.enter_async_context(Retention(node.journal, rule).running())
             url = await stack.enter_async_context(served)
+            lines = stack.enter_context(kept_for_owner(own_token, url))
             await stack.enter_async_context(owned(lambda: reloading(hangups)))
             place = f"listens at {node.address}" if node.address else "listens nowhere"
-            echo(f"{node.replica_id} {place}, HTTP at {url}")
+            for line in (f"{node.replica_id} {place}, HTTP at {url}", *lines):
+                echo(line)
             sys.stdout.flush()
             progress.hide()
             stopped_by = await signals.receive()

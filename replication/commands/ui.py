@@ -28,6 +28,7 @@ from replication.commands.journals import (
     journal_option,
 )
 from replication.commands.output import echo, log_to_terminal, note, progress
+from replication.commands.own_token import add_own_token, kept_for_owner
 from replication.commands.signals import received
 from replication.errors import ListenError
 from replication.http_api.page.settings import PageSettings
@@ -80,26 +81,32 @@ def serve_page(
     http_rights_file: str | None = None,
     http_origins: tuple[str, ...] = (),
     http_access: str | None = None,
+    no_http_token: bool = False,
     outboxes: tuple[str, ...] = (),
     tables: tuple[str, ...] = (),
 ) -> None:
     """Serve a web page that shows the events of JOURNAL, and what reacts to them, until Ctrl-C.
 
     Programs can use the journal at the same time. A node serves the same page at /ui, so it needs no second command.
+
+    Without --http-token-file, --http-rights-file or --http-access, the command makes a token at each start, and prints
+    the address of the page with it.
     """
     mistakes: list[str] = []
     with checked_arguments():
         for address in (http, *http_origins):
             check_is_no_file(address)
         access = access_of(http_token_file, http_rights_file, http_origins, http_access, mistakes.append)
+        own_token = add_own_token(access, http, is_open=no_http_token)
         checked_place(http, access)
         makers = [function_named("--aggregates", function) for function in functions]
     opened = existing(chosen(named, journal), read_only=not allow_changes)
     settings = PageSettings(allow_changes, outboxes=[(database, table) for database in outboxes for table in tables])
     log_to_terminal("WARNING")
     log_mistakes(mistakes)
+    files = http_token_file, http_rights_file
     try:
-        received_signal = anyio.run(_run, opened, http, access, makers, settings, (http_token_file, http_rights_file))
+        received_signal = anyio.run(_run, opened, http, access, own_token, makers, settings, files)
     except ListenError as error:
         raise ListenError(error.address, f"{error.reason}; choose another address with --http") from None
     if received_signal == signal.SIGINT:
@@ -111,6 +118,7 @@ async def _run(
     opened: Journal,
     http: str,
     access: Access,
+    own_token: str | None,
     makers: list[Any],
     settings: PageSettings,
     files: tuple[str | None, str | None],
@@ -120,12 +128,13 @@ async def _run(
         async with opened as journal:
             settings = replace(settings, aggregates=[_repository(make, journal) for make in makers])
             async with serving_journal(journal, http, access, page=settings) as url:
-                echo(f"The page is at {url}/ui")
-                sys.stdout.flush()
-                progress.hide()
-                while (number := await signals.receive()) in RELOADING:
-                    _reload(access, files)
-                return number
+                with kept_for_owner(own_token, url) as lines:
+                    echo(lines[0] if lines else f"The page is at {url}/ui")
+                    sys.stdout.flush()
+                    progress.hide()
+                    while (number := await signals.receive()) in RELOADING:
+                        _reload(access, files)
+                    return number
 
 
 def _reload(access: Access, files: tuple[str | None, str | None]) -> None:

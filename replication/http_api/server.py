@@ -89,7 +89,7 @@ IsBeyondLimit = Callable[[web.Request], bool]
 
 def application(
     node: Node,
-    token: bytes | Tokens = b"",
+    token: bytes | Tokens,
     on_asked: OnAsked = lambda transport: None,
     is_beyond_limit: IsBeyondLimit = lambda request: False,
     page: PageSettings = PageSettings(),  # noqa: B008 - it is frozen
@@ -98,11 +98,14 @@ def application(
 
     Args:
         node: the node to serve.
-        token: the token that clients must send; empty: no token is needed. `Tokens` can be replaced while it runs, and
-            an `Access` adds other origins and a function that decides.
+        token: the token that clients must send. `Tokens` can be replaced while it runs, and an `Access` adds other
+            origins and a function that decides. `Tokens()`, without any, admits every user of the machine.
         on_asked: called with each connection that sends a request.
         is_beyond_limit: returns whether to refuse a request because there are too many connections.
         page: what the web page shows and may change.
+
+    Raises:
+        ValueError, TypeError: the token is too short, or not bytes.
     """
     app = guarded(token, on_asked, is_beyond_limit)
     app[NODE], app[OBSERVED], app[CONDITIONAL] = node, ObservedValues(), ConditionalChanges()
@@ -145,7 +148,7 @@ def checked_place(address: str, token: bytes | Tokens) -> tuple[str, int]:
 def serving(
     node: Node,
     address: str,
-    token: bytes | Tokens = b"",
+    token: bytes | Tokens,
     *,
     page: PageSettings = PageSettings(),  # noqa: B008 - it is frozen
 ) -> AbstractAsyncContextManager[str]:
@@ -154,7 +157,7 @@ def serving(
     Args:
         node: an open node.
         address: "host:port"; with port 0 the system picks a free port.
-        token: as for `application`. It is required if the address is not a loopback address.
+        token: as for `application`. `Tokens()` is allowed only with a loopback address.
         page: what the web page shows and may change.
 
     Raises:
@@ -169,7 +172,7 @@ def serving(
 def serving_journal(
     journal: Journal,
     address: str,
-    token: bytes | Tokens = b"",
+    token: bytes | Tokens,
     *,
     page: PageSettings = PageSettings(),  # noqa: B008 - it is frozen
 ) -> AbstractAsyncContextManager[str]:

@@ -62,7 +62,7 @@ Decide = Callable[[AccessRequest], Awaitable[Rights | None] | Rights | None]
 
 
 class Tokens:
-    """The valid tokens of a server. Plain bytes have all rights. Without any token, clients need none.
+    """The valid tokens of a server. Plain bytes have all rights. Without any token, every client is admitted.
 
     Raises:
         ValueError, TypeError: a token is too short or not bytes, or is given twice with different rights.
@@ -150,10 +150,16 @@ TOKEN = web.AppKey("token", Tokens)
 
 
 def tokens_of(token: bytes | Tokens) -> Tokens:
-    """Return the tokens that an argument stands for; empty bytes stand for none."""
+    """Return the tokens that an argument stands for.
+
+    Raises:
+        ValueError, TypeError: as for `Tokens`.
+    """
     if isinstance(token, Tokens):
         return token
-    return Tokens(token) if token else Tokens()
+    if not token:  # as from a missing setting, which must not open the API
+        raise ValueError("the token is empty; give a token, or pass Tokens() to admit every user of this machine")
+    return Tokens(token)
 
 
 def checked_tokens(tokens: Iterable[bytes | Token]) -> frozenset[Token]:

@@ -32,7 +32,7 @@ from calliope.domain.reacting.carried import Carried
 from crdts import PNCounter
 from replication import Node
 from replication.http_api.page.settings import PageSettings
-from replication.http_api.server import Access, Rights, Token, serving
+from replication.http_api.server import Access, Rights, Token, Tokens, serving
 from tests.acceptance.browser import expect, opened_page
 from tests.unit.personal.people import ADA, Registered
 
@@ -337,7 +337,7 @@ async def test_a_failed_erasure_is_shown_until_it_is_done():
         await node.journal.event_stream("people", Registered).persist(Registered("ada", ADA))
         await node.journal.forget("ada")
         await save_erasure_report(node.journal, "addresses", ErasureReport(0, "<b>disk</b> full"))
-        async with serving(node, "127.0.0.1:0") as url:
+        async with serving(node, "127.0.0.1:0", Tokens()) as url:
             await anyio.to_thread.run_sync(look, url)
 
 

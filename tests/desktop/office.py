@@ -4,14 +4,14 @@ import asyncio
 
 import aiohttp
 
-from replication.http_api.server import serving
+from replication.http_api.server import Tokens, serving
 from replication.spaces import Hub, SpaceError, back_up_hub
 
 
 async def main() -> None:
     async with Hub.open("hub") as hub, aiohttp.ClientSession() as browser:
         await hub.registry.add_space("acme")
-        async with hub.space("acme") as acme, serving(acme.node, "127.0.0.1:0") as url:
+        async with hub.space("acme") as acme, serving(acme.node, "127.0.0.1:0", Tokens()) as url:
             (acme.folder / "photo.jpg").write_bytes(b"a photo")
             async with browser.get(f"{url}/ui") as page:
                 print("the page answers", page.status)

@@ -3,7 +3,7 @@
 import aiohttp
 
 from crdts import LWWMap, Tree
-from replication.http_api import serving
+from replication.http_api import Tokens, serving
 
 CARDS = 500
 PATHS = ("/key/feed?name=board&observed=true", "/updates?offsets=utf-16&observed=true")
@@ -27,7 +27,7 @@ async def board_viewers(bench, size):
     """The counts include the clients, which run in this process."""
     node = await bench.enter(bench.node())
     await node.replicator.update("board", Tree, fill)
-    url = await bench.enter(serving(node, "127.0.0.1:0"))
+    url = await bench.enter(serving(node, "127.0.0.1:0", Tokens()))
     client = await bench.enter(aiohttp.ClientSession(url, read_bufsize=2**20))
     feeds = [await client.get(PATHS[number % 2]) for number in range(size)]
     await next_values(feeds)

@@ -14,7 +14,7 @@ from tests.integration.commands.machines import PATIENCE_SECONDS, Machine, Servi
 
 pytestmark = [pytest.mark.anyio, pytest.mark.soak, pytest.mark.event_loops("asyncio")]
 
-NODE = ("node", "--data", "old.db", "--http", "127.0.0.1:0")
+NODE = ("node", "--data", "old.db", "--http", "127.0.0.1:0", "--no-http-token")
 
 
 @pytest.fixture

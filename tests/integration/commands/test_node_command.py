@@ -43,7 +43,7 @@ async def test_two_nodes_are_driven_over_http_ended_killed_and_started_again(mac
     (machine.folder / "secret").write_text("of the cluster\n")
     write_certificate(machine.folder)
     tls = ["--tls-certificate", "certificate.pem", "--tls-key", "key.pem", "--tls-ca", "ca.pem"]
-    common = ["--secret-file", "secret", *tls, "--cluster", "shop", "--http", "127.0.0.1:0"]
+    common = ["--secret-file", "secret", *tls, "--cluster", "shop", "--http", "127.0.0.1:0", "--no-http-token"]
     started = machine.begin("node", "--data", "b.db", "--replica-id", "berlin", "--listen", "127.0.0.1:0", *common)
     berlin = Service(started)
     to_berlin = ["node", "--data", "lisbon.db", "--listen", "127.0.0.1:0", *common, "--peer"]

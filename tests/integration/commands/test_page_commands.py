@@ -162,7 +162,7 @@ def test_every_failed_run_is_listed_and_can_be_repeated(party: Path) -> None:
 
 
 def test_the_page_of_a_journal_is_served_until_it_is_interrupted(party: Path) -> None:
-    arguments = ["ui", str(party), "--http", "127.0.0.1:0"]
+    arguments = ["ui", str(party), "--http", "127.0.0.1:0", "--no-http-token"]
     with subprocess.Popen([sys.executable, "-m", "replication.cli", *arguments], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         url = process.stdout.readline().decode().removeprefix("The page is at ").strip()
@@ -175,7 +175,7 @@ def test_the_page_of_a_journal_is_served_until_it_is_interrupted(party: Path) ->
 
 def test_the_page_shows_every_outbox_that_is_named(party: Path) -> None:
     outboxes = [f"--outbox={party.with_name(name)}" for name in ("shop.db", "bank.db")]
-    arguments = ["ui", str(party), "--http", "127.0.0.1:0", *outboxes]
+    arguments = ["ui", str(party), "--http", "127.0.0.1:0", "--no-http-token", *outboxes]
     with subprocess.Popen([sys.executable, "-m", "replication.cli", *arguments], stdout=subprocess.PIPE) as process:
         try:
             assert process.stdout is not None

@@ -52,7 +52,8 @@ EXPECTED = ["offline before 😀 online = offline before 😀 online", "300022,8
 
 def test_the_official_client_works_with_calliope_node(tmp_path):
     command = [sys.executable, "-c", "from replication.cli import main; main()", "node", "--http", "127.0.0.1:0"]
-    with subprocess.Popen([*command, "--data", tmp_path / "a.db"], stdout=subprocess.PIPE, text=True, cwd=ROOT) as node:
+    command += ["--no-http-token", "--data", tmp_path / "a.db"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=ROOT) as node:
         try:
             url = re.search(r"HTTP at (\S+)", node.stdout.readline())[1] + "/documents"
             assert official_clients(tmp_path, url, url) == EXPECTED

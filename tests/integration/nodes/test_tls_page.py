@@ -29,6 +29,7 @@ def folder(tmp_path: Path) -> Path:
 def node_of(command: str, folder: Path) -> Iterator[str]:
     """Run a `calliope node` of the page with HTTP on a free port, and yield its first line."""
     arguments = [sys.executable, "-m", "replication.cli", *command.split(), "--http", "127.0.0.1:0"]
+    arguments.append("--no-http-token")
     with subprocess.Popen(arguments, cwd=folder, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as node:
         try:
             yield node.stdout.readline()

@@ -1,4 +1,4 @@
-// Asks the node for data. If the node needs a token, the user enters it once for each tab.
+// Asks the node for data. If the node needs a token, it is in the page's address, or the user enters it once for each tab.
 
 /** Where the API is. A proxy or an application may have put it under any path. */
 const ROOT = new URL("../../", import.meta.url);
@@ -9,6 +9,14 @@ export class TokenNeeded extends Error {}
 
 export function keepToken(token) {
   sessionStorage.setItem(KEY, token);
+}
+
+/** Keep the token of an address that a command has printed, and remove it from the address bar and the tab's history. */
+export function takeTokenFromAddress() {
+  const token = location.hash.match(/^#token=([\w-]+)$/)?.[1];
+  if (!token) return;
+  keepToken(token);
+  history.replaceState(null, "", location.pathname + location.search);
 }
 
 export const hasToken = () => Boolean(sessionStorage.getItem(KEY));

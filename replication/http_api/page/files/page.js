@@ -2,7 +2,7 @@
 // It polls. A browser opens at most six connections to a host, so with a feed in each tab, six tabs would block all others.
 
 import { html, nothing, render } from "./lit-html.js";
-import { TokenNeeded, ask, hasToken, keepToken } from "./data.js";
+import { TokenNeeded, ask, hasToken, keepToken, takeTokenFromAddress } from "./data.js";
 import { allEvents, allStreams, oneEvent, oneStream } from "./events.js";
 import { followers, jobs, noteProblems } from "./followers.js";
 import { overview } from "./overview.js";
@@ -104,17 +104,19 @@ function notice() {
 function tokenForm() {
   const enter = (event) => {
     event.preventDefault();
-    keepToken(new FormData(event.target).get("token").trim());
+    keepToken(new FormData(event.target).get("token").trim().replace(/^Authorization: Bearer /, ""));
     show();
   };
   return html`<h1>This node needs a token</h1>
-    <p>It is in a file that the node was started with: <code>--http-token-file</code> or <code>--http-rights-file</code>.
+    <p>Open the address that the command printed at its last start, or enter the token from its file in <code>~/.calliope</code>.
+      If the command has <code>--http-token-file</code> or <code>--http-rights-file</code>, the token is in that file.
       For a space of a hub, <code>calliope hub token</code> makes one.</p>
     <form @submit=${enter}><label>Token<input name="token" type="password" autocomplete="off" required></label><button class="primary">Open</button></form>`;
 }
 
 /** Load the present view and show it, unless the reader has gone on meanwhile. */
 async function show({ onlyIfChanged = false } = {}) {
+  takeTokenFromAddress();
   const number = ++lastLoad, address = location.hash, isNew = address !== loaded.address;
   let view = isNew || needsToken ? nothing : page.view, head = null, failure = null, here = place();
   const wasReading = page.isReading, fault = page.about?.fault;

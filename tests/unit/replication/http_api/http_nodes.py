@@ -12,7 +12,7 @@ from calliope import EventStore, Journal, StreamSummary
 from calliope.stores.memory import MemoryStore
 from calliope.stores.protocol import Page
 from calliope.stores.record import Selection
-from replication.http_api.server import application
+from replication.http_api.server import Tokens, application
 from replication.node import Node
 from replication.transports.memory import MemoryNetwork
 
@@ -93,7 +93,7 @@ def node_of(network: MemoryNetwork, replica_id: str, peers: tuple[str, ...] = ()
 
 @asynccontextmanager
 async def api_of(node: Node, token: bytes = b"", **options) -> AsyncIterator[Api]:
-    async with TestClient(TestServer(application(node, token, **options))) as client:
+    async with TestClient(TestServer(application(node, token or Tokens(), **options))) as client:
         yield Api(node, client)
 
 

@@ -11,7 +11,7 @@ from calliope import Journal
 from calliope.domain import Decider, Repository
 from replication.http_api.cluster.metrics import CONTENT_TYPE
 from replication.http_api.page.settings import PageSettings
-from replication.http_api.server import serving_journal
+from replication.http_api.server import Tokens, serving_journal
 from tests.unit.domain.inspected import Ordered, Paid
 
 SAMPLE = re.compile(r'^([a-z_]+)(\{(?:[a-z_]+="(?:[^"\\\n]|\\[\\"n])*",?)+\})? (-?[0-9.]+)$')
@@ -94,7 +94,7 @@ async def page_of(token=b"", **settings):
         orders = Repository(journal, Decider([], lambda command, state: command, evolve), Ordered | Paid)
         page = PageSettings(aggregates=[orders], **settings)
         async with (
-            serving_journal(journal, "127.0.0.1:0", token, page=page) as url,
+            serving_journal(journal, "127.0.0.1:0", token or Tokens(), page=page) as url,
             aiohttp.ClientSession(url) as client,
         ):
             yield Page(client, journal)

@@ -4,15 +4,16 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
+from functools import partial
 
 import anyio
 import pytest
 from aiohttp import ClientError
 
 from calliope import CorruptJournalError, StorageFullError, UntypedEvent
-from replication import ListenError
+from replication import ListenError, Node
 from replication.http_api import access, protocol, server
-from replication.http_api.server import checked_place, serving
+from replication.http_api.server import Tokens, checked_place, serving
 from tests.unit.replication.http_api.http_nodes import MemoryNetwork, api, node_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
@@ -60,11 +61,12 @@ async def test_web_pages_do_not_reach_a_node():
 @pytest.mark.parametrize(
     ("address", "token", "reason"),
     [
-        ("0.0.0.0:80", b"", "loopback address"),
-        ("[::]:80", b"", "loopback address"),
-        ("example.org:80", b"", "loopback address"),
+        ("0.0.0.0:80", Tokens(), "loopback address"),
+        ("[::]:80", Tokens(), "loopback address"),
+        ("example.org:80", Tokens(), "loopback address"),
+        ("127.0.0.1:80", b"", r"the token is empty.*pass Tokens\(\)"),
         ("127.0.0.1:80", b"short", "at least 16 bytes, not 5"),
-        ("127.0.0.1", b"", "host:port"),
+        ("127.0.0.1", Tokens(), "host:port"),
     ],
 )
 def test_an_address_reachable_from_other_machines_needs_a_token(address, token, reason):
@@ -72,21 +74,36 @@ def test_an_address_reachable_from_other_machines_needs_a_token(address, token, 
         checked_place(address, token)
 
 
+def test_a_program_must_say_which_callers_it_admits():
+    node = Node.open("memory://", replica_id="berlin")
+    for serve in (server.application, partial(serving, address="127.0.0.1:0")):
+        with pytest.raises(TypeError, match="'token'"):
+            serve(node)
+
+
 def test_with_a_token_the_api_may_listen_on_any_address():
     assert checked_place("0.0.0.0:7400", b"k" * 16) == ("0.0.0.0", 7400)
-    assert checked_place("[::1]:0", b"") == ("::1", 0)
+    assert checked_place("[::1]:0", Tokens()) == ("::1", 0)
 
 
 async def test_an_address_in_use_is_an_error_of_its_own():
-    async with MemoryNetwork() as network, node_of(network, "berlin") as node, serving(node, "127.0.0.1:0") as url:
+    async with (
+        MemoryNetwork() as network,
+        node_of(network, "berlin") as node,
+        serving(node, "127.0.0.1:0", Tokens()) as url,
+    ):
         with pytest.raises(ListenError, match="cannot listen on 127"):
-            async with serving(node, url.removeprefix("http://")):
+            async with serving(node, url.removeprefix("http://"), Tokens()):
                 pass
 
 
 @asynccontextmanager
 async def served() -> AsyncIterator[tuple[str, int]]:
-    async with MemoryNetwork() as network, node_of(network, "berlin") as node, serving(node, "127.0.0.1:0") as url:
+    async with (
+        MemoryNetwork() as network,
+        node_of(network, "berlin") as node,
+        serving(node, "127.0.0.1:0", Tokens()) as url,
+    ):
         host, _, port = url.removeprefix("http://").partition(":")
         yield host, int(port)
 

@@ -16,7 +16,7 @@ from replication.http_api import feeds
 from replication.http_api.answers import encoded
 from replication.http_api.feeds import FEEDS
 from replication.http_api.keys.feed_elements import FeedElements
-from replication.http_api.server import Access, Rights, Token, serving
+from replication.http_api.server import Access, Rights, Token, Tokens, serving
 from tests.unit.replication.http_api.http_nodes import api
 from tests.unit.replication.http_api.responses import PATIENCE_SECONDS, feed, next_element, next_line
 from tests.unit.replication.keys.replicators import written
@@ -283,7 +283,7 @@ async def asked(url, path):
 async def test_a_client_that_does_not_read_blocks_no_other_one():
     async with (
         api() as berlin,
-        serving(berlin.node, "127.0.0.1:0") as url,
+        serving(berlin.node, "127.0.0.1:0", Tokens()) as url,
         asked(url, "/feed"),
         feed(berlin, "/feed") as response,
     ):
@@ -296,7 +296,7 @@ async def test_a_client_that_does_not_read_blocks_no_other_one():
 
 async def test_feeds_whose_clients_have_gone_leave_nothing_behind():
     paths = ("/feed", "/streams/room/feed", "/streams/none/feed", "/keys/visits/feed", "/keys/none/feed")
-    async with api() as berlin, serving(berlin.node, "127.0.0.1:0") as url:
+    async with api() as berlin, serving(berlin.node, "127.0.0.1:0", Tokens()) as url:
         await say(berlin, "1")
         await berlin.do("visits", "GCounter", "increment")
         before = len(asyncio.all_tasks())

@@ -11,19 +11,19 @@ from aiohttp import ClientConnectionError, ClientSession, web
 from aiohttp.test_utils import TestServer
 
 from replication.http_api.rights import OPEN, needs
-from replication.http_api.server import guarded, serving_application
+from replication.http_api.server import Tokens, guarded, serving_application
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def application_with(route: web.RouteDef) -> web.Application:
-    app = guarded(b"", lambda transport: None, lambda request: False)
+    app = guarded(Tokens(), lambda transport: None, lambda request: False)
     app.add_routes([route])
     return app
 
 
 def on_its_own_port(app):
-    return serving_application(lambda *_: app, "127.0.0.1:0", b"")
+    return serving_application(lambda *_: app, "127.0.0.1:0", Tokens())
 
 
 @asynccontextmanager

@@ -13,7 +13,7 @@ from pathlib import Path
 import anyio
 
 from calliope.copying.errors import CopyError, CopyRefusedError
-from calliope.stores.files import sync_folder
+from calliope.stores.files import PRIVATE_MODE, sync_folder
 from calliope.stores.opening import path_of
 from calliope.stores.replica.record_files import KEEPERS, beside, files_in, is_whole
 
@@ -45,8 +45,9 @@ def add_files(source: Path, target: Path, shared: Path | None = None) -> None:
         if not is_whole(target / file.name, file.name) and not (shared and _linked(shared / file.name, target)):
             _copy(file, target)
     for mark in source.glob("*.unsent"):
-        (target / mark.name).touch()
+        (target / mark.name).touch(PRIVATE_MODE)
     if (source / KEEPERS).exists() and not (target / KEEPERS).exists():
+        (target / KEEPERS).touch(PRIVATE_MODE)
         with shutil.copyfile(source / KEEPERS, target / KEEPERS).open("rb+") as written:
             os.fsync(written.fileno())
     sync_folder(target)
@@ -63,6 +64,7 @@ def _linked(file: Path, target: Path) -> bool:
 def _copy(file: Path, target: Path) -> None:
     temporary = target / f"adding.{secrets.token_hex(8)}"  # after a kill, the node deletes it
     try:
+        temporary.touch(PRIVATE_MODE)  # the folder may have existed, and be open to other users
         with shutil.copyfile(file, temporary).open("rb+") as written:
             os.fsync(written.fileno())
         if not is_whole(temporary, file.name):

@@ -80,10 +80,10 @@ def copy(
 
 
 def _create_like(source: str, target: str) -> None:
-    """Create the file of a copy with no wider rights than the source has."""
+    """Create the file of a copy with no wider rights than the source has, and none for other users."""
     if (original := path_of(source)) and (path := path_of(target)) and path.parent.is_dir():
         with suppress(FileExistsError):
-            path.touch(original.stat().st_mode & 0o666 | 0o600, exist_ok=False)
+            path.touch(original.stat().st_mode & 0o660 | 0o600, exist_ok=False)
 
 
 async def _copy(source: Journal, target: Journal, create: Callable[[], None], **options: bool) -> CopySummary:

@@ -2,9 +2,10 @@
 
 import os
 import re
+import shutil
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from io import TextIOWrapper
@@ -24,6 +25,7 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.source import Source
 from calliope.journal import Journal
 from calliope.retention.ledger import LEDGER_ID
+from calliope.stores.files import open_private
 from calliope.stores.opening import path_of
 from replication.commands.journals import (
     archive_option,
@@ -261,7 +263,7 @@ def _selected(
 
 @contextmanager
 def _output(name: str | None) -> Iterator[BinaryIO]:
-    """Open a file to write to. A named file appears under its name only when it is complete."""
+    """Open a file to write to. A named file appears under its name only when it is complete, and keeps its mode."""
     if name is None or name == "-":
         yield sys.stdout.buffer
         return
@@ -273,7 +275,10 @@ def _output(name: str | None) -> Iterator[BinaryIO]:
     path = path.resolve()  # a rename would replace a link too
     part = Path(f"{path}.part")
     try:
-        with part.open("wb") as file:
+        part.unlink(missing_ok=True)  # a killed export may have left it, with another mode
+        with open(part, "wb", opener=open_private) as file:
+            with suppress(OSError):  # there is no earlier export, or the file system has fixed modes
+                shutil.copymode(path, part)
             yield file
         os.replace(part, path)
     finally:

@@ -15,7 +15,7 @@ from typing import TypeVar
 import apsw
 
 from calliope.errors import CorruptJournalError, JournalBusyError, JournalFormatError
-from calliope.stores.files import open_beside, read_at, sqlite_uri, write_at
+from calliope.stores.files import create_private, open_beside, read_at, sqlite_uri, write_at
 from calliope.stores.sqlite.connection import close_quietly, connected
 from calliope.stores.sqlite.files.inherited import new_connection
 from calliope.stores.sqlite.files.page import PAGE_BYTES, RESERVED_BYTES
@@ -126,6 +126,7 @@ class IndexFile:
         has_log = os.path.exists(self._log)
         if is_new and has_log:
             return False
+        create_private(self._path)
         with ExitStack() as failed:
             writer = self._writer = connected(self._path, VFS_NAME, durable=False, create=True)
             failed.callback(close_quietly, writer)

@@ -159,6 +159,31 @@ def test_only_the_table_on_a_terminal_hides_calliopes_own_streams(folder):
         assert "calliope:" in run(f"streams j.db {option}", terminals=("out",)).out
 
 
+@pytest.mark.parametrize("line", [*map(use, USES), "export j.db --output out.jsonl"])
+def test_other_users_can_read_no_file_that_a_command_creates(folder, line):
+    def is_open_to_others(path: Path) -> bool:
+        folders = [each for each in path.parents if each.is_relative_to(folder) and each != folder]
+        return path.is_file() and all(each.stat().st_mode & 0o005 for each in (path, *folders))
+
+    before = set(folder.rglob("*"))
+    Path("j.db").chmod(0o644)
+    umask = os.umask(0o022)
+    try:
+        assert run(line).code == 0
+    finally:
+        os.umask(umask)
+    new = [path for path in set(folder.rglob("*")) - before if not path.name.startswith("j.db-")]
+    assert list(filter(is_open_to_others, new)) == []
+
+
+def test_an_export_keeps_the_mode_of_the_file_that_it_replaces(folder):
+    (file := folder / "out.jsonl").touch()
+    for mode in (0o600, 0o644):
+        file.chmod(mode)
+        assert run("export j.db --output out.jsonl").code == 0
+        assert file.stat().st_mode & 0o777 == mode
+
+
 def test_every_command_is_tried_here():
     assert {name for name, command in COMMANDS.items() if not isinstance(command, click.Group)} == {*USES, *SERVICES}
     assert {name for name in COMMANDS if "--journal" in run(f"{name} --help").out} - {""} == set(WITH_JOURNAL)

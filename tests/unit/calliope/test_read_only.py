@@ -169,6 +169,11 @@ class TestAnotherUser:
         shutil.rmtree(folder)
 
     @staticmethod
+    def _share(folder: Path) -> None:
+        for file in folder.iterdir():
+            file.chmod(0o644)
+
+    @staticmethod
     async def _read_and_fail_to_write(path: Path, **options: bool) -> None:
         async with Journal.open(path, **options) as journal:
             assert await journal.event_stream("s", UntypedEvent).version() == 3
@@ -179,6 +184,7 @@ class TestAnotherUser:
     @pytest.mark.parametrize("options", [{}, {"read_only": True}])
     def test_may_read_and_never_locks_the_owner_out(self, folder: Path, options: dict[str, bool]):
         as_user(self.OWNER, partial(write, folder / "j.db"))
+        self._share(folder)
         before = contents(folder)
         as_user(self.OTHER, partial(self._read_and_fail_to_write, folder / "j.db", **options))
         assert contents(folder) == before
@@ -188,6 +194,7 @@ class TestAnotherUser:
     @pytest.mark.slow
     def test_reads_where_nothing_may_be_written(self, folder: Path):
         as_user(self.OWNER, partial(leave_killed, folder / "j.db"))
+        self._share(folder)
         folder.chmod(0o555)
         as_user(self.OTHER, partial(self._read_and_fail_to_write, folder / "j.db", read_only=True))
 

@@ -19,6 +19,7 @@ from calliope.events.codec import event_classes
 from calliope.events.payload import Encode, checked_encoder, current_decoder, decoder_from
 from calliope.events.shapes import NO_SHAPE, SHAPE_BYTES, shape_of, shape_of_type
 from calliope.events.upcasting import missing_upcaster
+from calliope.events.values.losses import check_nothing_lost
 from calliope.limits import SNAPSHOT_BYTES_MAX
 from calliope.runtime.hints import unaliased
 from calliope.stores.record import Decode, StoredType, decode_plain
@@ -36,7 +37,7 @@ class OutdatedStateError(Exception):
     """The stored state is outdated: its fields or the version of `evolve` have changed since."""
 
 
-def encoded_state(state: Any, evolve_version: int, state_type: Any = None) -> bytes:
+def encoded_state(state: Any, evolve_version: int, state_type: Any = None, *, is_evolved: bool = False) -> bytes:
     """Return the payload of a snapshot.
 
     Args:
@@ -44,14 +45,18 @@ def encoded_state(state: Any, evolve_version: int, state_type: Any = None) -> by
         evolve_version: the version of `evolve` that computed the state.
         state_type: declares the type of plain data, such as a `TypedDict` or `dict[str, Decimal]`; None if it is not
             known.
+        is_evolved: whether it is the state of an aggregate or a process, which must not differ after loading.
 
     Raises:
         EventEncodingError: the state cannot be stored.
+        ValueError: it is evolved, and would lose something.
     """
     declared, shape = type(state), shape_of(type(state))
     if shape == NO_SHAPE and state_type is not None:
         declared, shape = state_type, (shape_of if _is_hashable(state_type) else shape_of_type)(state_type)
     payload = _encoder_of(declared)(state)
+    if is_evolved:
+        check_nothing_lost(state, lambda: current_decoder(declared).one(payload))
     if shape == NO_SHAPE and evolve_version == 1:
         return payload
     return _HEADER + shape + evolve_version.to_bytes(4, "big") + payload

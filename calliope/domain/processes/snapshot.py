@@ -74,13 +74,14 @@ class StateForm(Generic[State]):
         """Return the stored form.
 
         Raises:
-            TypeError, EventEncodingError: the state does not have the type, or cannot be stored.
+            TypeError, ValueError, EventEncodingError: the state does not have the type, or cannot be stored.
         """
         if self._classes and type(state) not in self._classes:
             names = " or ".join(each.__name__ for each in self._classes)
             raise TypeError(f"the state must be of {names}, not {state!r}")
         stored_type = stored_type_of(type(state))
-        return Carried(stored_type.name, stored_type.schema_version, encoded_state(state, 1, self._state_type))
+        payload = encoded_state(state, 1, self._state_type, is_evolved=True)
+        return Carried(stored_type.name, stored_type.schema_version, payload)
 
     def state_in(self, carried: Carried) -> State:
         """Return the state of a snapshot.

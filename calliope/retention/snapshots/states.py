@@ -38,10 +38,10 @@ async def saved_state(
 
     Raises:
         EventEncodingError: the state cannot be stored.
-        ValueError: the events need too many keys.
+        ValueError: the events need too many keys, or the snapshot would lose a part of the state.
     """
     try:
-        payload = encoded_state(state, evolve_version, state_type)
+        payload = encoded_state(state, evolve_version, state_type, is_evolved=True)
     except EventEncodingError as error:
         if not key_ids:
             raise

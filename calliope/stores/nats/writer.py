@@ -146,6 +146,8 @@ class NatsWriter:
                     composition = self.new_composition(request.stream_id, end.version)
                     composition.add(request)
                     lacking.append((self.subjects.streams.of(request.stream_id), composition, end.sequence))
+                elif [each.type for each in records] != [each.type for each in request.events]:
+                    return False  # the id may belong to another write, which only the reply of `append` shows
             if not lacking:
                 return True
             if not all(composition.is_one_message for _, composition, _ in lacking):

@@ -104,7 +104,7 @@ of_journal("read", "journal", lambda j: j.read(Query(types=[Paid]), event_type=P
 of_journal("personal query", "keys", emails_in, emails_in, (ADA,))
 of_journal("personal live_query", "keys", lambda j: people(j).live_query().run_first(), emails_in, (ADA,))
 of_journal("personal read", "keys", lambda j: j.read(Query(types=[Paid, Registered])))
-of_journal("personal restore", "keys", lambda j: people(j).restore(str, evolve_version=2))
+of_journal("personal restore", "keys", lambda j: people(j)._restore(str, evolve_version=2))
 of_journal("personal save_snapshot", "keys", lambda j: j.snapshots.save_snapshot("people", ADA, sequence_number=1))
 of_journal("personal persist", "keys", lambda j: people(j).persist(REGISTERED, event_id=ONCE), emails_in, (ADA, ADA))
 of_journal("forget", "keys", lambda j: j.forget("ada"), emails_in, ("",))

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from calliope import Journal
+from calliope import Journal, UntypedEvent
 from calliope.domain import OutboxError
 from calliope.errors import StorageError
 from calliope.stores.nats.publishing import Publisher
@@ -76,3 +76,11 @@ async def test_only_the_row_of_a_replicated_stream_is_parked(shop, server):
         with pytest.raises(OutboxError, match="'order-7' waits: the stream is replicated"):
             await shop.relay(node.journal).catch_up()
         assert await in_journal(node.journal) == [-1, *range(7)]
+
+
+async def test_a_row_whose_id_belongs_to_another_class_is_parked(shop, journal):
+    await journal.event_stream("paid", UntypedEvent).persist(UntypedEvent("Reserved", {}), event_id="17")
+    shop.add("paid", ROWS, event_id="17")
+    with pytest.raises(OutboxError, match="'17' was used for Reserved"):
+        await shop.relay(journal).catch_up()
+    assert (await in_journal(journal), shop.rows) == (list(range(ROWS)), 1)

@@ -73,5 +73,5 @@ async def test_queries_warn_once_for_each_closed_stream_and_repositories_do_not(
     assert not caplog.text
     for _ in range(2):
         assert await bare.event_stream("a1", UntypedEvent).query().run_collect() == []
-        assert (await bare.event_stream("a2", UntypedEvent).restore(int)).records == []
+        assert (await bare.event_stream("a2", UntypedEvent)._restore(int)).records == []
     assert [each.args for each in caplog.records] == [("a1",), ("a2",)]

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from calliope import ExpectedVersionError, Journal
+from calliope import ExpectedVersionError, IdReusedError, Journal
 from calliope.domain import Rejection, Repository
 from tests.unit.domain.accounts import ACCOUNT, Account, AccountEvent, Command, Deposit, Open, Withdraw, accounts
 
@@ -39,18 +39,21 @@ class Model:
     def __init__(self) -> None:
         self._events: dict[str, list[AccountEvent]] = {}
         self._carried_out: dict[tuple[str, str], tuple[AccountEvent, ...]] = {}
+        self._classes: dict[tuple[str, str], type] = {}
 
     def execute(self, sent: Sent) -> Result:
         events = self._events.setdefault(sent.stream_id, [])
         name = (sent.stream_id, sent.command_id or "")
-        if sent.command_id and name in self._carried_out:
+        if self._classes.get(name) is type(sent.command):
             return Result(self._carried_out[name], ACCOUNT.state_of(events), len(events), duplicate=True)
         if sent.expected_version is not None and sent.expected_version != len(events):
             raise ExpectedVersionError(sent.expected_version, len(events))
         decided = ACCOUNT.events_of(sent.command, ACCOUNT.state_of(events))
+        if decided and name in self._classes:
+            raise IdReusedError("a command of another class has this id")
         events += decided
         if decided and sent.command_id:
-            self._carried_out[name] = decided
+            self._carried_out[name], self._classes[name] = decided, type(sent.command)
         return Result(decided, ACCOUNT.state_of(events), len(events), duplicate=False)
 
 
@@ -86,7 +89,7 @@ async def compare(story: list[Sent], snapshot_every: int) -> None:
         for sent in story:
             try:
                 expected = model.execute(sent)
-            except (Rejection, ExpectedVersionError) as refusal:
+            except (Rejection, ExpectedVersionError, IdReusedError) as refusal:
                 with pytest.raises(type(refusal)):
                     await executed(repositories[sent.repository], sent)
             else:

@@ -210,4 +210,4 @@ async def test_a_command_after_forget_joins_no_batch_on_the_earlier_state(folder
 def test_the_event_id_of_a_command_is_a_uuid_of_version_5():
     for name in map(str, range(50)):
         expected = uuid5(UUID("6f8f3a1c-52bb-5a0e-9d0c-3f1a7c2b9e54"), f"é\0{name}")
-        assert Instruction.of("é", name, None, None, None).event_id == str(expected)
+        assert Instruction.of("é", str, name, None, None, None).event_id == str(expected)

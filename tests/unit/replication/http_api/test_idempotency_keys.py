@@ -105,9 +105,11 @@ async def test_the_ids_never_change_so_that_a_retry_finds_its_event_after_an_upg
             assert (await append(shop, "Paid", key))["id"] == sha256(f"{event_id}\0Paid".encode()).hexdigest()
 
 
-async def test_an_explicit_id_gets_the_first_reply_whatever_the_type():
+@both_kinds
+async def test_an_explicit_id_of_another_type_is_a_conflict(kind):
     async with api() as shop:
-        assert await append(shop, "Placed", event_id="a") == await append(shop, "Paid", event_id="a")
+        await append(shop, "Placed", event_id="a", kind=kind)
+        assert "'a' was used for Placed" in (await append(shop, "Paid", status=409, event_id="a", kind=kind))["error"]
 
 
 async def test_an_empty_key_is_no_key():

@@ -17,6 +17,7 @@ from replication.core.messages import (
     Cursor,
     Digest,
     Entries,
+    EntriesAfter,
     Fence,
     Fork,
     Heard,
@@ -25,6 +26,7 @@ from replication.core.messages import (
     LargeChunk,
     Leave,
     Message,
+    Past,
     Piece,
     PieceRequest,
     Question,
@@ -60,6 +62,7 @@ MESSAGES: dict[str, Message] = {
         Cursor(), VECTOR, (), (), None, checksums=(ChecksumRun(BERLIN, 6, b"12345678"),)
     ),
     "entries": Entries((ENTRY, log_entry(PARIS, 1, "events", [CHANGE])), 4),
+    "entries after a past": EntriesAfter((ENTRY,), 4, (Past(0, VECTOR, b"12345678"),)),
     "snapshot request": SnapshotRequest(Cursor("cart", 5), VECTOR),
     "first snapshot request": SnapshotRequest(Cursor()),
     "snapshot chunk": SnapshotChunk(Cursor(), VECTOR, (StoredState("a", "gcounter", b"\x00"),), (ENTRY,), Cursor(None)),

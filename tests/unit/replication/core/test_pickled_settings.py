@@ -10,7 +10,7 @@ OF_0_3_0 = (
 
 
 def test_settings_of_0_3_0_get_the_defaults_of_later_fields():
-    assert pickle.loads(OF_0_3_0) == Settings(fanout=5)
+    assert pickle.loads(OF_0_3_0) == Settings(fanout=5, window_bytes=1024 * 1024)
 
 
 def test_later_fields_keep_their_values():

@@ -21,6 +21,7 @@ from replication.commands.own_token import HEADER
 from replication.commands.tls import TlsContexts, tls_contexts
 from replication.commands.token_files import (
     Warn,
+    is_commented_out,
     second_line,
     tokens_with_rights,
     warn_of_more_than_a_token,
@@ -185,12 +186,14 @@ def read_tokens(
     tokens: list[bytes | Token] = []
     for file, data in _with_next(token_file).items():
         text = without_byte_order_mark(data)
+        warn_of_more_than_a_token(file, text, warn)
+        if is_commented_out(text):
+            continue
         tokens.append(token := _stripped(file, text))
         try:
             check_token(token)
         except ValueError as error:
             raise ValueError(f"{file}: {error}") from None
-        warn_of_more_than_a_token(file, text, warn)
         if data.startswith(BOM_UTF8):  # a client that reads the same file may send the mark too
             tokens.append(data.strip())
     if rights_file is not None:

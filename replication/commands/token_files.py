@@ -1,7 +1,7 @@
 """The formats of token files and rights files, which people write in an editor.
 
 Neither has comments after a token. Text that looks like one is reported, but keeps its meaning: without it, a token
-would reach more keys, or a token that never worked would begin to work.
+would reach more keys, or a token that never worked would begin to work. A token that is commented out is withdrawn.
 """
 
 import codecs
@@ -37,6 +37,11 @@ def second_line(text: bytes) -> int | None:
     return numbers[1] if len(numbers) > 1 else None
 
 
+def is_commented_out(text: bytes) -> bool:
+    """Return whether the only line of a token file is a comment. As a token, it would be easy to guess."""
+    return second_line(text) is None and bool(_IS_COMMENT(text.strip()))
+
+
 def warn_of_more_than_a_token(file: str, text: bytes, warn: Warn) -> None:
     """Warn if a token file has a second line or a comment."""
     if (number := second_line(text)) is not None:
@@ -47,7 +52,7 @@ def warn_of_more_than_a_token(file: str, text: bytes, warn: Warn) -> None:
         return
     for number, line in enumerate(text.splitlines(), 1):
         if _IS_COMMENT(line.strip()):
-            warn(f"{file}, line {number}: a token file has no comments, so this line is a token that grants all rights")
+            warn(f"{file}, line {number}: this line is a comment, so the file has no token and admits no caller")
         elif _HAS_COMMENT(line.strip(), 1):
             warn(f"{file}, line {number}: a token file has no comments, so the text from # on is a part of the token")
 

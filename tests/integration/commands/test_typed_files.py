@@ -4,7 +4,7 @@ from codecs import BOM_UTF8
 
 import pytest
 
-from replication.commands.credentials import CredentialFiles, read_tokens, token_to_send
+from replication.commands.credentials import CredentialFiles, access_of, read_tokens, token_to_send
 from replication.commands.tls import tls_contexts
 from replication.http_api.server import Rights, Token, Tokens
 from tests.integration.commands.machines import write_certificate
@@ -79,9 +79,10 @@ def test_more_than_a_token_is_reported_and_admits_no_further_client(typed, text,
 
 
 @pytest.mark.parametrize(("text", "warns"), [(f"# {TOKEN}", True), (f"#{TOKEN}", False)])
-def test_a_token_that_is_commented_out_is_reported(typed, text, warns, caplog):
-    assert read_tokens(typed("token", text), None) == (text.encode(),)
-    assert ["line 1: a token file has no comments" in each for each in caplog.messages] == [True] * warns
+def test_a_token_that_is_commented_out_is_withdrawn_and_reported(typed, text, warns, caplog):
+    tokens = access_of(typed("token", text), None, (), None)
+    assert (bool(tokens), tokens.admit(text.encode())) == (True, not warns)
+    assert ["line 1: this line is a comment" in each for each in caplog.messages] == [True] * warns
     assert TOKEN not in caplog.text
 
 

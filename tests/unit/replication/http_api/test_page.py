@@ -24,11 +24,12 @@ async def test_every_curl_example_in_the_readme_gets_the_response_shown():
     async with two_apis() as (berlin, lisbon):
         for command, shown in COMMANDS:
             words = shlex.split(VERSION.sub(version, command))
-            [url] = [word for word in words if word.startswith("localhost:")]
+            [url] = [word for word in words if word.startswith("127.0.0.1:")]
             place, _, path = url.partition("/")
-            api = {"localhost:7400": berlin, "localhost:7500": lisbon}[place]
+            api = {"127.0.0.1:7400": berlin, "127.0.0.1:7500": lisbon}[place]
+            assert words[1:3] == ["-H", f"@$HOME/.calliope/token-{place[-4:]}"]
             body = words[words.index("-d") + 1] if "-d" in words else None
-            headers = {"Accept": "text/event-stream"} if "-H" in words else {}
+            headers = {"Accept": "text/event-stream"} if "Accept: text/event-stream" in words else {}
             async with api.client.request(
                 "POST" if body else "GET", f"/{path}", data=body, headers=headers
             ) as response:

@@ -1,5 +1,5 @@
 """Converts events to bytes, and bytes to events.
 
-Start reading at `codec.py`. `payload.py` encodes one class, `upcasting.py` reads older schema versions, and
-`recorded_event.py` defines what readers receive.
+Start reading at `codec.py`. `payload.py` encodes one class, `upcasting.py` reads older schema versions,
+`defaults/` refuses wrong defaults, and `recorded_event.py` defines what readers receive.
 """

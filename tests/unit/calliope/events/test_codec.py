@@ -268,7 +268,7 @@ def test_unknown_fields_are_ignored_and_missing_ones_take_their_defaults():
         sku: str
         quantity: int = 1
 
-    assert EventCodec(Evolved).decode(record_of("Evolved", {"sku": "a", "dropped": 5})) == Evolved("a", 1)
+    assert EventCodec(Evolved).decode(record_of("Evolved", {"sku": "a", "dropped": "text"})) == Evolved("a", 1)
 
 
 def test_a_class_whose_fields_cannot_be_decoded_makes_reading_fail_with_the_record():

@@ -1,0 +1,216 @@
+"""Refuses a stored event that would read as something that was never written.
+
+A default stands in for a field that an old event lacks. That is wrong if the value is stored under another name, or if
+the default differs from read to read. A class without defaults needs no check. For the others, a shadow clears most
+payloads, and only the rest is examined in Python.
+
+The examination walks through the plain data and the decoded object together. The object shows which class of a union
+was chosen, and what validators and aliases have made of the data.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import lru_cache, partial
+from typing import Any
+
+import msgspec
+
+from calliope.event import EventDefinition
+from calliope.events.defaults.factories import varies
+from calliope.events.defaults.layouts import (
+    Layout,
+    StoredField,
+    fields_within,
+    is_field_info,
+    layout_of,
+    nesting_fields,
+)
+from calliope.events.defaults.renamings import possible_renamings, would_lose
+from calliope.events.defaults.shadows import Shadows, Sort
+from calliope.events.payload import Decoder, converter_of, current_decoder, decoder_from
+from calliope.events.upcasting import upcasted
+from calliope.events.values.keys import decode_untyped
+from calliope.events.values.parts import CLASSES_REMEMBERED_MAX
+from calliope.personal.payloads import SEALED
+
+KEY_LISTS_REMEMBERED_MAX = 4_096
+"""For how many different lists of stored keys the comparison with their class is remembered."""
+
+
+class WrongDefaultError(Exception):
+    """A default would stand in for a field, and may be wrong. The text names fields, but no values."""
+
+
+def checked_decoder(event_class: type, definition: EventDefinition, from_version: int) -> Decoder:
+    """Return the decoder of `decoder_from`, which also raises `WrongDefaultError`."""
+    check = None if definition.name.startswith("calliope.") else check_of(event_class)
+    if check is None:
+        return decoder_from(event_class, definition, from_version)
+    if from_version == definition.version:
+        return _current_decoder(current_decoder(event_class), check)
+    if not check.has_factories:  # an upcaster may leave old names in its result, so names are not checked
+        return decoder_from(event_class, definition, from_version)
+    convert = converter_of(event_class)
+
+    def decode_array(stored: list[Any]) -> list[Any]:
+        data = [upcasted(definition, each, from_version) for each in stored]
+        events = list(map(convert, data))
+        check.upcasted(data, events)
+        return events
+
+    return Decoder(
+        lambda payload: decode_array([decode_untyped(payload)])[0], lambda array: decode_array(decode_untyped(array))
+    )
+
+
+def _current_decoder(decoder: Decoder, check: "DefaultsCheck") -> Decoder:
+    decode_one, decode_array = decoder
+
+    def one(payload: bytes) -> Any:
+        event = decode_one(payload)
+        check.array(b"\x91" + payload, (event,))  # 0x91 starts an array of one value
+        return event
+
+    def array(payloads: bytes) -> list[Any]:
+        events = decode_array(payloads)
+        check.array(payloads, events)
+        return events
+
+    return Decoder(one, array)
+
+
+class DefaultsCheck:
+    """Checks the defaults in decoded events of one class. Its methods raise `WrongDefaultError`.
+
+    Args:
+        event_class: the class.
+        fields: its fields, and those of the classes in it.
+    """
+
+    def __init__(self, event_class: type, fields: list[StoredField]) -> None:
+        self._class = event_class
+        self._made = [each for each in fields if each.factory is not None]
+        self.has_factories = bool(self._made)
+        self._doubtful = -1
+        self._make_shadows()
+
+    def array(self, payloads: bytes, events: Iterable[Any]) -> None:
+        """Check events against the msgpack array of their payloads, which have the current version."""
+        for shadow in self._of_payloads:
+            try:
+                shadow(payloads)
+            except (msgspec.ValidationError, TypeError):  # TypeError: a key is an object
+                continue
+            return
+        self._examine(decode_untyped(payloads), events, checks_names=True)
+
+    def upcasted(self, data: list[Any], events: Iterable[Any]) -> None:
+        """Check events against the results of their upcasters."""
+        if not self._doubtful:
+            return
+        try:
+            self._of_data(data)
+        except msgspec.ValidationError:
+            self._examine(data, events, checks_names=False)
+
+    def _examine(self, data: list[Any], events: Iterable[Any], *, checks_names: bool) -> None:
+        for stored, event in zip(data, events, strict=True):
+            _examine(stored, event, checks_names=checks_names)
+        self._make_shadows()
+
+    def _make_shadows(self) -> None:
+        """Make them anew when a factory turns out to be constant, so that they accept payloads without its field."""
+        doubtful = sum(each.may_vary for each in self._made)
+        if doubtful == self._doubtful:
+            return
+        shadows = [self._shadow("complete", msgspec.Raw), self._shadow("strict", msgspec.Raw)]
+        self._of_payloads: list[Callable[[bytes], Any]] = [msgspec.msgpack.Decoder(each).decode for each in shadows]
+        self._of_data = partial(msgspec.convert, type=self._shadow("constant", Any))
+        self._doubtful = doubtful
+
+    def _shadow(self, sort: Sort, skipped: Any) -> Any:
+        return Shadows(sort, skipped).of_many(self._class)
+
+
+@lru_cache(CLASSES_REMEMBERED_MAX)
+def check_of(event_class: type) -> DefaultsCheck | None:
+    """Return the check for a class; None if neither it nor a class in it has a default."""
+    fields = fields_within(event_class)
+    return DefaultsCheck(event_class, fields) if any(each.has_default for each in fields) else None
+
+
+def _examine(data: Any, value: Any, *, checks_names: bool) -> None:
+    """Raise `WrongDefaultError` if a default in a value may be wrong. The value was decoded from the data."""
+    waiting = [(data, value)]
+    while waiting:
+        data, value = waiting.pop()
+        layout = layout_of(type(value))
+        if layout is None:
+            waiting += _elements(data, value)
+        elif (stored := _by_key(layout, data)) is not None:
+            _examine_object(stored, value, checks_names=checks_names)
+            for field in nesting_fields(type(value)):
+                if isinstance(part := stored.get(field.key), dict | list | tuple):
+                    waiting.append((part, getattr(value, field.name, None)))
+
+
+def _examine_object(stored: dict[str, Any], value: Any, *, checks_names: bool) -> None:
+    missing, renamings = _compared(type(value), tuple(stored))
+    owner = type(value).__name__
+    given = getattr(value, "__pydantic_fields_set__", ())  # also through an alias or a validator
+    for key, field in renamings if checks_names else ():
+        if field.name not in given and would_lose(field, stored[key], getattr(value, field.name)):
+            raise WrongDefaultError(
+                f"has the field {key!r} where {owner} has {field.key!r}, which would read as its default. If the field"
+                f" was renamed, raise the version and write an upcaster. If not, keep {key!r} in {owner},"
+                " with a default"
+            )
+    for field in missing:
+        if is_field_info(getattr(value, field.name, None)):
+            raise WrongDefaultError(
+                f"lacks the field {field.key!r}, and a factory in `pydantic.Field` works only in a BaseModel. Give"
+                f" {owner}.{field.name} a constant default, or use `dataclasses.field`"
+            )
+        if field.name not in given and varies(field, value):
+            raise WrongDefaultError(
+                f"lacks the field {field.key!r}, and the default factory of {owner}.{field.name} gives another value in"
+                f" each read. Give it a constant default, as in `{field.name}: … | None = None`, or raise the version"
+                " and fill it in an upcaster"
+            )
+
+
+@lru_cache(KEY_LISTS_REMEMBERED_MAX)
+def _compared(declared: type, keys: tuple[str, ...]) -> tuple[list[StoredField], list[tuple[str, StoredField]]]:
+    """Return the fields with factories that a payload lacks, and its possible renamings."""
+    layout = layout_of(declared)
+    assert layout is not None
+    missing = [each for each in layout.fields if each.factory is not None and each.key not in keys]
+    return missing, possible_renamings(layout, keys)
+
+
+def _by_key(layout: Layout, data: Any) -> dict[str, Any] | None:
+    """Return the stored fields of an object; None if the data do not show them, as with a serializer of its own."""
+    if layout.form == "value":
+        return {layout.fields[0].key: data}
+    if isinstance(data, list | tuple) and layout.form == "array":
+        return dict(zip([each.key for each in layout.fields], data[layout.tag is not None :], strict=False))
+    return data if isinstance(data, dict) and SEALED not in data else None
+
+
+def _elements(data: Any, value: Any) -> list[tuple[Any, Any]]:
+    """Return the elements of a stored collection, each with the element that it was decoded to."""
+    if isinstance(data, dict) and isinstance(value, Mapping):
+        if value.keys() <= data.keys():  # a TypedDict drops unknown keys, and may have another order
+            return [(data[key], each) for key, each in value.items()]
+        return [*zip(data, value, strict=False), *zip(data.values(), value.values(), strict=False)]
+    if not isinstance(data, list | tuple):
+        return []
+    if not isinstance(value, set | frozenset):
+        return list(zip(data, value, strict=False)) if isinstance(value, Iterable) else []
+    pairs = []  # a set has lost the order, so its elements are decoded again
+    for declared in {type(each) for each in value if layout_of(type(each)) is not None}:
+        convert = converter_of(declared)
+        for stored in data:
+            with suppress(ValueError, msgspec.ValidationError):  # it is of another class
+                pairs.append((stored, convert(stored)))
+    return pairs

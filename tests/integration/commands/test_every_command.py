@@ -32,6 +32,7 @@ from tests.integration.commands.invitations import Invited, run_program
 USES = {
     "archive": "{} --to old.db --older-than 0s",
     "backup": "{} tuesday",
+    "check": "{} tests.integration.commands.invitations:Invited",
     "compare": "a.db b.db",
     "copy": "{} copy.db",
     "delete-stream": "{} party --yes",

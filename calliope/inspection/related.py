@@ -15,6 +15,7 @@ from calliope.inspection.newest import newest_of_stream
 from calliope.journal import Journal
 from calliope.limits import RESERVED
 from calliope.stores.record import position_of_minted_id
+from calliope.streams.reading import end_before
 
 NEAR_EVENTS = 10_000
 """How many events after an event are searched for its effects, and before it for a cause with an id of its own."""
@@ -52,7 +53,7 @@ class Neighbours(NamedTuple):
 
 async def record_at(journal: Journal, position: int) -> RecordedEvent[UntypedEvent] | None:
     """Return the event at a position as plain data, or None."""
-    if position < 1:
+    if position < 1 or await end_before(journal.reader, position) is not None:
         return None
     found = await journal.records(
         position - 1, until=position, event_type=UntypedEvent, skip_removed=True

@@ -6,15 +6,18 @@ positions tell them apart, and the inlet awaits nothing between checking the tai
 Invariant: memory use is limited by one page, however long the stream is.
 """
 
+from collections.abc import Callable, Sequence
 from typing import Generic, TypeVar
 
+from calliope.errors import StaleBookmarkError
 from calliope.events.bookmark import check_offset
-from calliope.flow import Source
+from calliope.flow import Inlet, Source
 from calliope.limits import POSITION_MAX
-from calliope.stores.protocol import EventStore, StreamSummary
+from calliope.stores.postgres.standby import is_on_standby
+from calliope.stores.protocol import EventStore, StreamSummary, head_of
 from calliope.stores.record import Selection
 from calliope.stores.run import RecordRun, Run
-from calliope.streams.cursors import ClosedStreams, Cursor, StreamCursor, cursor_for
+from calliope.streams.cursors import ClosedStreams, Cursor, JournalCursor, StreamCursor, cursor_for
 from calliope.streams.decoding import RecordDecoder, Undelivered
 
 T = TypeVar("T")
@@ -55,6 +58,49 @@ def live_source(
     """
     check_offset("after", after)
     return Source.from_inlet(lambda: LiveInlet(cursor_for(store, selection, after, closed), decoder))
+
+
+def after_position(
+    store: EventStore, selection: Selection, after: int, inlet_of: Callable[[JournalCursor], Inlet[T]]
+) -> Source[T]:
+    """Return the records after a position. The source raises `StaleBookmarkError` if that is beyond the journal's end.
+
+    Raises:
+        TypeError, ValueError: it is no valid position.
+    """
+    check_offset("after", after)
+
+    def inlet() -> Inlet[T]:
+        upstream = inlet_of(JournalCursor(store, selection, after))
+        return upstream if after <= store.tail.position else _EndCheckingInlet(store, after, upstream)
+
+    return Source.from_inlet(inlet)
+
+
+async def end_before(store: EventStore, position: int) -> int | None:
+    """Return the journal's end if a position is beyond it, and otherwise None. A standby may only be behind."""
+    if position <= store.tail.position or position <= (head := await head_of(store)) or await is_on_standby(store):
+        return None
+    return head
+
+
+class _EndCheckingInlet(Generic[T]):
+    def __init__(self, store: EventStore, after: int, upstream: Inlet[T]) -> None:
+        self._store, self._after, self._upstream = store, after, upstream
+        self._is_checked = False
+
+    async def pull(self, limit: int, /) -> Sequence[T]:
+        if not self._is_checked and (end := await end_before(self._store, self._after)) is not None:
+            raise StaleBookmarkError(
+                f"after={self._after} is beyond the end of the journal, at position {end}, so new events would be"
+                " skipped. It is from before a restore, or from another journal. Build a new read model from the"
+                " start, and keep the old one: it may have the only copy of the lost events"
+            )
+        self._is_checked = True
+        return await self._upstream.pull(limit)
+
+    async def aclose(self) -> None:
+        await self._upstream.aclose()
 
 
 class StoredInlet(Generic[T]):

@@ -24,7 +24,7 @@ from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decode
 from calliope.streams.conditional.whole_journal import WholeJournal
 from calliope.streams.decoding import UNDECODED
 from calliope.streams.epochs import bookmark_of
-from calliope.streams.reading import stored_source
+from calliope.streams.reading import end_before, stored_source
 
 T = TypeVar("T")
 
@@ -101,7 +101,8 @@ class Matcher:
     async def checked_start(self, queries: Sequence[Query], after: int) -> tuple[int, int]:
         """Return where the events begin that a reader with a position has not seen, and `JointAppend.setbacks`.
 
-        A position that cannot be checked is trusted. A refusal would stop each program that keeps numbers.
+        A position that cannot be checked is trusted, unless it is beyond the journal's end. A refusal would stop each
+        program that keeps numbers.
 
         Raises:
             ConditionFailedError: the matching events up to that position are not those that the reader has seen.
@@ -112,11 +113,11 @@ class Matcher:
             if number <= left < after.bookmark.number:  # a removal was taken back
                 raise ConditionFailedError(left + 1, number, lost=True)
             return number, after.setbacks if left < number else len(setbacks)  # then the store refuses the write
-        if number == 0 or type(after) is int:
-            return number, len(setbacks)
-        selections = [query.selection for query in queries]
+        selections = [] if type(after) is int else [query.selection for query in queries]
         bookmark = _bookmark_in(after, selections)
-        if bookmark.is_bare and bookmark.number:
+        if number == 0 or (bookmark.is_bare and bookmark.number):
+            if (end := await end_before(self._reader, number)) is not None:
+                raise ConditionFailedError(end + 1, number, lost=True)
             return number, len(setbacks)
         try:
             return await self._unchanged_through(queries, bookmark, number), len(setbacks)

@@ -9,7 +9,15 @@ from typing import Annotated
 import anyio
 import pytest
 
-from calliope import Journal, JournalClosedError, Query, StaleBookmarkError, StorageError
+from calliope import (
+    Condition,
+    ConditionFailedError,
+    Journal,
+    JournalClosedError,
+    Query,
+    StaleBookmarkError,
+    StorageError,
+)
 from calliope.copying import back_up, restore
 from calliope.domain import DerivedStream, InMemory, Projection
 from calliope.events.bookmark import Bookmark
@@ -83,10 +91,31 @@ async def test_the_texts_of_feeds_and_reads_are_bookmarks_too(journal):
     assert [await numbers_after(journal, text) for text in texts] == [[3], [3]]
 
 
-async def test_a_bare_text_beyond_the_end_is_refused_but_an_integer_is_trusted(journal):
-    assert await numbers_after(journal, 7) == []
+async def test_a_bare_text_beyond_the_end_is_refused(journal):
     with pytest.raises(StaleBookmarkError, match="position 7"):
         await numbers_after(journal, "7")
+
+
+READS = {
+    "records": lambda journal, after: journal.records(after).run_collect(),
+    "up to the end": lambda journal, after: journal.records(after, until=1).run_collect(),
+    "live_records": lambda journal, after: journal.live_records(after).run_first(),
+    "read": lambda journal, after: journal.read(Query(), after=after),
+}
+
+
+@pytest.mark.parametrize("read", READS)
+async def test_an_integer_beyond_the_end_is_refused(journal, read):
+    await place(journal, 1)
+    end = await journal.head()
+    assert await numbers_after(journal, end) == []
+    with pytest.raises(StaleBookmarkError, match=f"after={end + 1} .* before a restore"), anyio.fail_after(60):
+        await READS[read](journal, end + 1)
+
+
+async def test_a_condition_beyond_the_end_fails(journal):
+    with pytest.raises(ConditionFailedError, match="has lost the events"):
+        await journal.event_stream("orders", Placed).persist(Placed(1), unless=Condition(Query(), after=7))
 
 
 async def test_the_bookmark_of_another_journal_is_refused(journal):

@@ -353,16 +353,22 @@ async def test_a_token_for_a_prefix_neither_gets_nor_confirms_the_checksum_of_an
 
 
 @pytest.mark.parametrize("route", ["/events", "/streams/room/events"])
-async def test_a_checked_page_ends_with_an_id_and_a_page_beyond_the_end_is_empty(route, caplog):
+async def test_a_checked_page_ends_with_an_id_and_the_next_page_is_empty(route, caplog):
     async with api() as berlin:
         await berlin.node.journal.event_stream("room", UntypedEvent).persist(UntypedEvent("Said", {}))
         async with berlin.client.get(f"{route}?limit=1") as response:
             page = await response.json()
         assert page["next"] == page["events"][0]["feed_id"]
-        for after in (1, 2):
+        for after in (1,) if route == "/events" else (1, 2):
             async with berlin.client.get(f"{route}?after={after}") as response:
                 assert (await response.json())["events"] == []
     assert not caplog.messages
+
+
+@pytest.mark.parametrize("route", ["/events", "/feed"])
+async def test_a_position_beyond_the_end_of_the_journal_is_refused(route):
+    async with api() as berlin, berlin.client.get(f"{route}?after=2") as response:
+        assert response.status == 409
 
 
 async def test_a_feed_ends_at_a_setback():

@@ -3,6 +3,7 @@
 A value has its place: a field, or an entry of a dict. Items of lists and characters of texts are never used twice.
 """
 
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import partial
@@ -118,7 +119,11 @@ class History:
         names |= {place: place for place in ("part", *self._entries())}
         is_value = partial(is_not, None)  # a removal ends the conflicts of earlier writes
         rivals = {name: [*takewhile(is_value, self.rivals(place))] for place, name in names.items()}
-        return {name: len(values) for name, values in rivals.items() if any(each != values[0] for each in values)}
+        contested = {name: len(values) for name, values in rivals.items() if any(each != values[0] for each in values)}
+        insertions = [write for write in self.writes if write.is_chosen]
+        filled = Counter(name for write in insertions for name in {name for name, _ in write.added})
+        filled["visits"] = sum(write.counted != 0 for write in insertions)
+        return contested | {name: filled[name] for name in ("steps", "notes", "visits") if filled[name] > 1}
 
     def record(self, kind: type) -> Old | New:
         """Return the record as a class shows it, with its list and text sorted."""

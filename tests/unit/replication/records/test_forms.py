@@ -1,7 +1,7 @@
 """`replace` stores what a form has changed, or says that it cannot see it. A secret is not stored as its stars."""
 
 from copy import copy, deepcopy
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import msgspec
 import pydantic
@@ -9,6 +9,7 @@ import pytest
 
 from crdts import ORMap, Text
 from replication import RequestIdError
+from replication.records.shown import KEPT_MAX
 from tests.unit.replication.records.devices import Inspection, Part, alone
 
 pytestmark = pytest.mark.anyio
@@ -98,3 +99,33 @@ async def test_a_repair_can_be_repeated_with_its_request_id(device):
     with pytest.raises(ValueError, match="would overwrite"):
         await things.replace(mill, Inspection("Dam"), request_id="another")
     assert await things.get(mill) == repaired
+
+
+@dataclass(slots=True)
+class Visit:
+    site: str
+    defects: list[str]
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+async def test_a_shallow_copy_of_a_record_with_slots_loses_no_change(tmp_path, is_forgotten):
+    async with alone(tmp_path, Visit) as (_, _, visits):
+        await visits.insert(Visit("Mill", []), id="mill")
+        shown = await visits.get("mill")
+        for _ in range(KEPT_MAX if is_forgotten else 0):
+            await visits.get("mill")
+        changed = replace(shown, site="Old mill")
+        changed.defects.append("gas leak")
+        with pytest.raises(ValueError, match=r"share Visit.defects, so .* nothing was written. Change a copy.deepcopy"):
+            await visits.replace("mill", changed, was=shown)
+        assert await visits.get("mill") == Visit("Mill", [])
+
+
+async def test_a_shallow_copy_of_a_record_with_slots_keeps_the_change_of_a_colleague(tmp_path):
+    async with alone(tmp_path, Visit) as (_, _, visits):
+        await visits.insert(Visit("Mill", []), id="mill")
+        shown = await visits.get("mill")
+        async with visits.edit("mill") as visit:
+            visit.defects.append("rust")
+        await visits.replace("mill", replace(shown, site="Old mill"), was=shown)
+        assert await visits.get("mill") == Visit("Old mill", ["rust"])

@@ -1,12 +1,15 @@
 """A table stays equal to its collection, and a program learns of the rows that it refuses."""
 
+from dataclasses import dataclass
+from typing import Literal
+
 import anyio
 import pytest
 
 from calliope import JournalClosedError
 from replication.records import RowsRefusedError
 from replication.records.local import table_copy
-from tests.unit.replication.records.devices import DictTable, Inspection
+from tests.unit.replication.records.devices import DictTable, Inspection, pair
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
 
@@ -112,3 +115,32 @@ async def test_a_table_needs_two_async_methods(device):
     for table in ("orders", DictTable, Blocking()):
         with pytest.raises(TypeError, match="async methods stamps and write"):
             await device.things.mirror(table).__aenter__()
+
+
+@dataclass
+class Order:
+    status: Literal["open", "paid"]
+
+
+@dataclass
+class NewerOrder:
+    status: str
+
+
+async def test_the_row_of_an_unreadable_record_stays_until_the_record_fits_or_is_deleted(tmp_path):
+    table = DictTable()
+    async with pair(tmp_path, Order, NewerOrder) as both, both.anna.things.mirror(table) as mirror:
+
+        async def rows_after(**statuses):
+            for name, status in statuses.items():
+                async with both.ben.things.edit(name) as order:
+                    order.status = status
+            await both.meet()
+            await mirror.catch_up()
+            return {name: order.status for name, order in table.records.items()}
+
+        await both.ben.things.insert_many(dict.fromkeys("ab", NewerOrder("open")))
+        await rows_after()
+        assert await rows_after(a="on hold", b="on hold") == {"a": "open", "b": "open"}
+        await both.ben.things.delete("b")
+        assert await rows_after(a="paid") == {"a": "paid"}

@@ -73,7 +73,7 @@ class Bank:
         Args:
             account_id: the account.
             command: the command.
-            name: a name for this command. A second command with the same name has no effect.
+            name: a name for this command. A repetition with the same name has no effect.
         """
         return (await self._accounts.execute(account_id, command, command_id=name)).state
 

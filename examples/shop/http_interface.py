@@ -17,7 +17,7 @@ from typing import Any, Protocol
 import msgspec
 from aiohttp import web
 
-from calliope import ExpectedVersionError
+from calliope import ExpectedVersionError, IdReusedError
 from calliope.domain import (
     ConflictError,
     Executed,
@@ -73,7 +73,7 @@ class CommandEndpoint:
             executed = await self.execute(identifier, command, command_id=command_id, expected_version=expected_version)
         except Rejection as rejection:
             return answered({"reasons": rejection.reasons}, status=422)
-        except (ConflictError, ExpectedVersionError) as error:
+        except (ConflictError, ExpectedVersionError, IdReusedError) as error:
             return answered({"error": str(error)}, status=409)
         except ValueError as error:  # for example, the command id is too long
             return answered({"error": str(error)}, status=400)

@@ -43,7 +43,7 @@ async def test_a_journal_moves_from_a_file_to_jetstream_and_back(tmp_path: Path)
                 assert one == other == third
             for journal in (cluster, last):
                 stream = journal.event_stream("s-1", UntypedEvent)
-                again = await stream.persist(UntypedEvent("Other", 0), event_id="id-7")
+                again = await stream.persist(UntypedEvent("Happened", 0), event_id="id-7")
                 assert [record.data.data for record in again.records] == [{"n": 7, "m": m} for m in range(4)]
 
 

@@ -36,7 +36,7 @@ async def test_a_journal_moves_from_a_file_to_the_server_and_back(url: str, tmp_
         for name in ("id", "timestamp", "tags", "metadata", "data", "position", "stream_id", "sequence_number", "type"):
             one, other, third = [[getattr(record, name) for record in each] for each in records]
             assert one == other == third
-        again = await last.event_stream("s-1", UntypedEvent).persist(UntypedEvent("Other", 0), event_id="id-13")
+        again = await last.event_stream("s-1", UntypedEvent).persist(UntypedEvent("Happened", 0), event_id="id-13")
         assert [record.data.data for record in again.records] == [{"n": 13, "m": m} for m in range(4)]
 
 

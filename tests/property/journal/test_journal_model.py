@@ -12,6 +12,7 @@ from hypothesis import note
 
 from calliope import (
     ExpectedVersionError,
+    IdReusedError,
     Journal,
     JournalClosedError,
     PersistReply,
@@ -130,9 +131,15 @@ class JournalMachine(Machine):
                 )
             except ExpectedVersionError as error:
                 return error
+            except IdReusedError as error:
+                refused.append(journal)
+                return error.reply
 
+        refused = []
         replies = [await attempt(self.journals[name]) for name in ("memory", writer)]
         first = None if request.event_id is None else self.named.get((request.stream_id, request.event_id))
+        stored = request.events if first is None else [each.event for each in self.log[first[0] : sum(first)]]
+        assert len(refused) == (0 if set(map(type, request.events)) <= set(map(type, stored)) else 2)
         if first is None and expected not in (None, version):
             for error in replies:
                 assert isinstance(error, ExpectedVersionError)
@@ -173,7 +180,7 @@ class JournalMachine(Machine):
         async def again(journal: Journal) -> PersistReply[Added | Removed]:
             stream = journal.event_stream(entry.stream_id, Event)
             (record,) = await stream.records(entry.sequence_number - 1, entry.sequence_number).run_collect()
-            return await stream.persist(Added(99), event_id=record.id)
+            return await stream.persist(type(entry.event)(99), event_id=record.id)
 
         for name, journal in self.journals.items():
             assert self._entries_of(name, (await again(journal)).records[:1], [entry]) == [entry]

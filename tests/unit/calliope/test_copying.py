@@ -10,7 +10,9 @@ import pytest
 
 from calliope import (
     CorruptRecordError,
+    IdReusedError,
     Journal,
+    PersistReply,
     RecordedEvent,
     UntypedEvent,
     caused_by,
@@ -24,7 +26,11 @@ from calliope.testing.requests import append_of
 
 pytestmark = pytest.mark.anyio
 
-OTHER = UntypedEvent("Other", None)
+
+async def first_reply(journal: Journal, stream_id: str, event_id: str) -> PersistReply[UntypedEvent]:
+    with pytest.raises(IdReusedError) as raised:
+        await journal.event_stream(stream_id, UntypedEvent).persist(UntypedEvent("Other", None), event_id=event_id)
+    return raised.value.reply
 
 
 @event("copied-happening", version=3)
@@ -99,10 +105,7 @@ async def test_an_event_id_identifies_the_same_event_in_copy_and_source(tmp_path
         for stream_id, event_id, count in (
             ("order-0", "command-0", 2), ("order-1", "single-1", 1), ("a", "id-b'\\x01'", 2), ("a", "id-b'\\x02'", 2),
         ):  # fmt: skip
-            first, again = [
-                await journal.event_stream(stream_id, UntypedEvent).persist(OTHER, event_id=event_id)
-                for journal in (source, target)
-            ]
+            first, again = [await first_reply(journal, stream_id, event_id) for journal in (source, target)]
             assert len(first.records) == count
             assert said(again.records) == said(first.records)
         assert await told(target) == before
@@ -115,7 +118,7 @@ async def test_a_copy_of_a_copy_matches_the_original(tmp_path: Path) -> None:
         second = await copy_journal(target, third)
         assert said(await told(third)) == said(await told(source))
         assert first.checksum == second.checksum
-        reply = await third.event_stream("order-0", UntypedEvent).persist(OTHER, event_id="command-2")
+        reply = await first_reply(third, "order-0", "command-2")
         assert [record.data.data for record in reply.records] == [{"number": 2}, {"number": -2}]
 
 

@@ -9,6 +9,7 @@ from calliope.domain.jobs.repeating import repeat
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.scheduler import Scheduler
 from calliope.domain.jobs.streams import JobStreams
+from calliope.domain.jobs.tasks import Tasks
 from calliope.domain.jobs.timer_events import TimerSet
 from calliope.domain.jobs.timer_streams import TimerStreams
 from calliope.domain.reacting.own_streams import name_and_key, reserved_name
@@ -25,6 +26,8 @@ RUNS_MAX = 10
 """How many successful runs are shown, and how many failed ones."""
 
 _Ended = JobSucceeded | JobFailed
+
+_shown = Tasks({}).shown
 
 
 @dataclass(frozen=True)
@@ -99,7 +102,7 @@ async def jobs_of(journal: Journal, *, complete: bool = False) -> list[KnownJob]
     ]:
         streams, jobs = JobStreams(journal, name), list[KnownJob]()
         if complete:
-            found += [KnownJob(name, job) for job in await streams.open_jobs()]
+            found += [KnownJob(name, _shown(job)) for job in await streams.open_jobs()]
             continue
         _, job_ids = await streams.open_ids()
         for job_id in job_ids:
@@ -107,7 +110,7 @@ async def jobs_of(journal: Journal, *, complete: bool = False) -> list[KnownJob]
                 break
             job = await streams.load(job_id)
             if job is not None and job.is_open:
-                jobs.append(KnownJob(name, job))
+                jobs.append(KnownJob(name, _shown(job)))
         found += jobs
     return found
 
@@ -211,7 +214,7 @@ async def run_now(journal: Journal, scheduler: str, job_id: str, now: datetime) 
     Raises:
         LookupError: there is no such job.
     """
-    job = await JobStreams(journal, scheduler).load(job_id)
+    job = await Scheduler(journal, scheduler).job(job_id)
     if job is None:
         raise LookupError(f"scheduler {scheduler!r} has no job {job_id!r}")
     single_id = f"{job_id}/now-{now.isoformat(timespec='milliseconds')}"

@@ -4,9 +4,10 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Any
+from typing import Any, Generic
 
 import anyio
+from typing_extensions import TypeVar
 
 from calliope.domain.jobs.events import JobFailed, JobSucceeded
 from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgres_away
@@ -15,12 +16,16 @@ from calliope.domain.reacting.user_calls import finish
 from calliope.domain.unshared import unshared
 from calliope.flow import Backoff, Clock
 
+T_co = TypeVar("T_co", covariant=True, default=Any)
+
 _logger = logging.getLogger("calliope.domain.jobs.work")  # programs may have configured this name
 
 
 @dataclass(frozen=True)
-class JobRun:
+class JobRun(Generic[T_co]):
     """One run of a job. The job's function gets it as its argument.
+
+    A function that declares `run: JobRun[Report]` gets its data as a `Report`. With `JobRun`, they are plain data.
 
     Attributes:
         id: identifies this run. It stays the same when the run is repeated or started again.
@@ -34,7 +39,7 @@ class JobRun:
     job_id: str
     planned: datetime
     attempt: int
-    data: Any
+    data: T_co
 
 
 JobFunction = Callable[[JobRun], Awaitable[object]]

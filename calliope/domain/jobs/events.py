@@ -38,7 +38,7 @@ class JobScheduled:
         schedule: when it runs.
         missed: what happens to missed runs.
         since: runs up to this time do not count.
-        data: plain data for the function.
+        data: the data for the function; `data.py` describes the stored form of typed data.
         replaced: the task and data until now, if retention may delete the event that has them.
     """
 

@@ -35,7 +35,8 @@ class Job:
         task: the name of the function that runs.
         schedule: when it runs.
         missed: what happens to runs that were not started in time.
-        data: plain data for the function.
+        data: the data for the function. Typed data are decoded if the scheduler has the task's function. Otherwise they
+            are in their stored form, which `schedule` accepts too.
         since: only runs after this time are still to come; earlier ones were started, skipped, or before the job
             existed.
         version: the sequence number of the last event.

@@ -1,13 +1,7 @@
 """Workers of 0.7.0 and of this release share the jobs and timers of one journal."""
 
 import asyncio
-import os
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
-from subprocess import PIPE, Popen
 
 import pytest
 
@@ -17,23 +11,9 @@ from calliope.domain.jobs.streams import SNAPSHOT_EVENTS
 from calliope.inspection.jobs import retry_run
 from tests.integration.releases.driver import PATIENCE_SECONDS
 from tests.integration.releases.job_worker import Charged
+from tests.integration.releases.job_workers import worker
 
 pytestmark = [pytest.mark.soak, pytest.mark.releases("0.7.0")]
-
-
-@contextmanager
-def worker(release: Path, path: Path, name: str) -> Iterator[Popen[str]]:
-    """Run a worker during a block. Unless the test has killed it, it must then stop without an error."""
-    command = [sys.executable, "-P", Path(__file__).with_name("job_worker.py"), path, name]
-    environment = os.environ | {"PYTHONPATH": str(release)}
-    with Popen(command, env=environment, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) as process:
-        try:
-            assert process.stdout.readline() == "runs\n"
-            yield process
-            assert process.communicate(timeout=PATIENCE_SECONDS)[1] == ""
-            assert process.returncode in (0, -9)
-        finally:
-            process.kill()
 
 
 async def succeeded(journal: Journal, prefix: str, count: int, after: int = 0) -> None:

@@ -60,12 +60,17 @@ class _BackwardInlet(Generic[T]):
         self._undelivered = Undelivered(decoder)
 
     async def pull(self, limit: int, /) -> list[T]:
+        while True:
+            await self._fill()
+            if (elements := await self._undelivered.take_with_keys(limit, for_ever=False)) or not self._until:
+                return elements
+
+    async def _fill(self) -> None:
         while not self._undelivered and self._until:
             page = await page_backwards(self._store, self._selection, until=self._until, limit=self._page_records)
             self._undelivered.put(RecordRun(self._selection.among(page.records)))
             self._until = page.searched
             self._page_records = min(self._page_records + len(page.records), PAGE_RECORDS_MAX)
-        return await self._undelivered.take_with_keys(limit, for_ever=False)
 
     async def aclose(self) -> None:
         self._until = 0

@@ -10,7 +10,10 @@ from calliope.errors import (
     KeyPendingError,
     MissingKeyError,
 )
+from calliope.events.across_streams import AcrossStreams
+from calliope.events.known_types import KnownTypes
 from calliope.events.recorded_event import RecordedEvent
+from calliope.limits import HOME_CLAIM
 from calliope.personal.keyring import Keyring
 from calliope.personal.payloads import fetch_keys, key_ids_in
 from calliope.stores.record import StoredRecord, StoredType
@@ -54,6 +57,8 @@ class RecordDecoder(Generic[T]):
     """
 
     _keyring: Keyring | None = None
+    left_out = ""
+    """A stored type that this decoder does not know, and whose records its readers do not get."""
 
     def __init__(
         self,
@@ -131,7 +136,10 @@ def _recorded_event_decoder(codec: Codec[Any], journal_id: str) -> RecordDecoder
         events = run.typed_payloads().decoded(codec.decode_array)
         return list(map(RecordedEvent, run.records, events, repeat(journal_id)))
 
-    return RecordDecoder(decode, decode_run, codec.keyring)
+    decoder = RecordDecoder(decode, decode_run, codec.keyring)
+    if isinstance(codec, AcrossStreams | KnownTypes):  # a follower of another site must not break the queries here
+        decoder.left_out = HOME_CLAIM
+    return decoder
 
 
 class Undelivered(Generic[T]):
@@ -157,12 +165,15 @@ class Undelivered(Generic[T]):
         self._run = run or None
 
     def take(self, limit: int) -> list[T]:
-        """Return the next elements; raise the error of an undecodable record after the elements before it."""
+        """Return the next elements; raise the error of an undecodable record after the elements before it.
+
+        The result is empty if the decoder leaves out all records of the page.
+        """
         if self._run is not None:
             elements = self._decoder.all_decoded(self._run)
             # One bad record must not withhold those before it, so the page is then decoded record by record.
             if elements is None:
-                self._records = self._run.records
+                self._records = [each for each in self._run.records if each.type.name != self._decoder.left_out]
             else:
                 self._elements = elements
             self._run = None

@@ -121,9 +121,11 @@ class StoredInlet(Generic[T]):
 
     async def pull(self, limit: int, /) -> list[T]:
         """Return the next elements; see `Inlet.pull`."""
-        while not self._undelivered and not self._finished:
-            await self._read(limit)
-        return await self._undelivered.take_with_keys(limit, for_ever=False)
+        while True:
+            while not self._undelivered and not self._finished:
+                await self._read(limit)
+            if (elements := await self._undelivered.take_with_keys(limit, for_ever=False)) or self._finished:
+                return elements
 
     async def aclose(self) -> None:
         """Drop the elements that were read ahead."""
@@ -165,9 +167,11 @@ class LiveInlet(Generic[T]):
 
     async def pull(self, limit: int, /) -> list[T]:
         """Return the next elements, and wait if there are none yet; see `Inlet.pull`."""
-        while not self._undelivered:
-            self._undelivered.put(await self._read(limit))
-        return await self._undelivered.take_with_keys(limit, for_ever=True)
+        while True:
+            while not self._undelivered:
+                self._undelivered.put(await self._read(limit))
+            if elements := await self._undelivered.take_with_keys(limit, for_ever=True):
+                return elements
 
     async def aclose(self) -> None:
         """Drop the elements that were read ahead."""

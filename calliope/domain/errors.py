@@ -5,6 +5,8 @@ CalliopeError
 ├── ConflictError            other writers were faster at every attempt: try again later
 ├── CommandExpiredError      the deadline has passed
 ├── EvolveError              `evolve` failed for events that are stored: correct it
+├── StateChangedError        `decide` changed its state, or `evolve` a constant: correct it
+├── CommandIdsError          a receptor or process manager needs `unique_ids`, because it has run with other ids
 ├── OutboxError              an outbox cannot be used, or has a parked row
 └── PartitionsError          a projection or receptor has run with another number of partitions
 """
@@ -60,6 +62,14 @@ class EvolveError(CalliopeError):
         )
 
 
+class StateChangedError(CalliopeError):
+    """`decide`, `react` or a conflict policy changed its state, or `evolve` changed an object that states share."""
+
+
+class CommandIdsError(CalliopeError):
+    """A receptor or process manager lacks `unique_ids`, and could repeat commands under new ids; nothing was sent."""
+
+
 class PartitionsError(CalliopeError):
     """A projection or receptor has another number of partitions in the journal, or that number cannot change now."""
 
@@ -69,7 +79,7 @@ class UnsavedSnapshotWarning(UserWarning):
 
 
 class SharedStateWarning(UserWarning):
-    """A part of a state is shared, or `decide` has changed its state. The message says what to do."""
+    """A part of a state is shared with other states or with callers. The message says what to do."""
 
 
 class OutboxError(CalliopeError):

@@ -8,6 +8,7 @@ from typing import Generic, TypeVar
 import anyio
 
 from calliope.domain.aggregates.aggregate import Aggregate
+from calliope.domain.errors import StateChangedError
 from calliope.flow.clock import Clock
 
 State = TypeVar("State")
@@ -83,7 +84,11 @@ class AggregateCache(Generic[State, Event]):
                     await self._refresh()
                 if kept.generation != (generation := self._generation()):
                     kept.aggregate, kept.generation = self._new(stream_id), generation
-                yield kept.aggregate
+                try:
+                    yield kept.aggregate
+                except StateChangedError:  # the state no longer results from the events, so the next task loads it anew
+                    kept.aggregate = self._new(stream_id)
+                    raise
         finally:
             kept.users -= 1
             if kept.users == 0:

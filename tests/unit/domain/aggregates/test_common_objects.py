@@ -11,7 +11,7 @@ from weakref import ref
 import pytest
 
 from calliope import Journal
-from calliope.domain import Decider, Rejection, Repository, SharedStateWarning
+from calliope.domain import Decider, Rejection, Repository, SharedStateWarning, StateChangedError
 from calliope.domain.states.lending import SMALL_STATE_SIZE
 from calliope.domain.testing import Scenario
 
@@ -125,14 +125,14 @@ def test_a_class_attribute_of_a_library_is_not_a_default():
 
 
 @pytest.mark.parametrize("rejects", [False, True])
-def test_decide_that_changes_its_state_causes_a_warning(rejects):
+def test_decide_that_changes_its_state_raises(rejects):
     def decide(item, cart):
         cart.items[0].name = "changed"
         if rejects:
             raise Rejection("no")
 
     cart = Scenario(decider_of(Cart(items=[Plain("line")]), decide=decide))
-    with pytest.warns(SharedStateWarning, match="decide changed a Plain of its state"):
+    with pytest.raises(StateChangedError, match="decide changed a Plain of its state"):
         cart.when(1).rejected("no") if rejects else cart.when(1).then()
 
 
@@ -165,20 +165,20 @@ def test_a_deepcopy_that_is_shallow_causes_a_warning():
         decider_of(Shallow()).new_state()
 
 
-def test_evolve_that_changes_a_state_which_claims_to_be_immutable_causes_a_warning():
+def test_evolve_that_changes_a_state_which_claims_to_be_immutable_raises():
     class Same(Cart):
         def __deepcopy__(self, memo):
             return self
 
-    with pytest.warns(SharedStateWarning, match="a list that belongs to the initial state"):
+    with pytest.raises(StateChangedError, match="a list that belongs to the initial state"):
         decider_of(Same()).state_of([Added(1)])
-    with pytest.warns(SharedStateWarning, match="let evolve replace a frozen object"):
+    with pytest.raises(StateChangedError, match="let evolve replace a frozen object"):
         decider_of(Added(0), lambda state, _: object.__setattr__(state, "item", 1) or state).state_of([Added(1)])
 
 
-def test_evolve_that_changes_a_filled_part_of_the_initial_state_causes_a_warning():
+def test_evolve_that_changes_a_filled_part_of_the_initial_state_raises():
     initial = Cart(items=[0])
-    with pytest.warns(SharedStateWarning, match="was changed in place"):
+    with pytest.raises(StateChangedError, match="was changed in place"):
         decider_of(initial, lambda _, event: appending(replace(initial), event)).state_of([Added(1)])
 
 

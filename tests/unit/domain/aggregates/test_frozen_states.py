@@ -11,7 +11,7 @@ import pydantic
 import pytest
 
 from calliope import Journal
-from calliope.domain import Decider, Process, ProcessManager, Repository, SharedStateWarning
+from calliope.domain import Decider, ParkedEvents, Process, ProcessManager, Repository, StateChangedError
 from calliope.domain.unshared import members_of
 
 pytestmark = pytest.mark.anyio
@@ -73,8 +73,8 @@ def tables(row_class: Any = Row):
     return Decider(Table(), lambda command, table: command(table) if callable(command) else Row(command), evolve)
 
 
-def warns(text):
-    return pytest.warns(SharedStateWarning, match=text)
+def raises(text):
+    return pytest.raises(StateChangedError, match=text)
 
 
 @pytest.mark.parametrize(
@@ -89,11 +89,11 @@ def warns(text):
         (Model, lambda row: vars(row).clear()),
     ],
 )
-async def test_every_kind_of_change_by_decide_warns(journal, caplog, row_class, change):
+async def test_every_kind_of_change_by_decide_raises(journal, caplog, row_class, change):
     repository = Repository(journal, tables(row_class), Row)
     hash((await repository.execute("a", 30)).state)
     await repository.execute("a", 1)
-    with warns(f"decide changed a {row_class.__name__}"):
+    with raises(f"decide changed a {row_class.__name__}"):
         await repository.execute("a", lambda table: change(table.rows[-2]) or Row(0))
     assert not caplog.messages
 
@@ -146,14 +146,14 @@ async def test_evolve_may_force_a_part_of_a_state_that_results_copy(journal):
     assert [result.state[0].number for result in results] == [1, 2, 3]
 
 
-async def test_a_warning_that_is_an_error_is_not_taken_for_a_rejection(journal):
+async def test_a_change_is_not_taken_for_a_rejection(journal):
     repository = Repository(journal, tables(), Row)
     await repository.execute("a", 1)
-    with pytest.raises(SharedStateWarning):
+    with pytest.raises(StateChangedError):
         await repository.execute("a", lambda table: force(table, "rows", ()))
 
 
-async def test_a_change_by_react_in_a_large_state_warns(journal):
+async def test_a_change_by_react_in_a_large_state_parks_the_event(journal):
     seen, done = [], anyio.Event()
 
     def react(table, row):
@@ -166,6 +166,8 @@ async def test_a_change_by_react_in_a_large_state_warns(journal):
     process = Process(Table(), lambda _: "a", react, tables().evolve)
     manager = ProcessManager(journal, "rows", process, events=Row, commands=Slotted, deliver=anyio.sleep)
     await journal.event_stream("shop", Row).persist([Row(300), Row(1), Row(3)])
-    with warns("react changed a Row"), anyio.fail_after(30):
+    with anyio.fail_after(30):
         async with manager.running():
             await done.wait()
+    (parked,) = await ParkedEvents(journal).all()
+    assert "react changed a Row" in parked.error

@@ -41,8 +41,8 @@ def size(request, monkeypatch):
 
 @pytest.fixture(params=[None, "berlin"])
 def repository_of(request, journal: Journal, size):
-    def repository(initial, evolve, decide=lambda command, _: command, **options):
-        decider = Decider(initial, decide, evolve)
+    def repository(initial, evolve, decide=lambda command, _: command, check_states=None, **options):
+        decider = Decider(initial, decide, evolve, check_states=check_states)
         return Repository(journal, decider, Added | Replaced, replica_id=request.param, **options)
 
     return repository
@@ -157,7 +157,7 @@ async def test_a_plain_subclass_of_a_frozen_dataclass_is_mutable(repository_of):
     assert (await carts.load("ben")).state.items == ()
 
 
-async def test_another_constant_keeps_its_identity_and_a_change_to_it_causes_a_warning(repository_of):
+async def test_another_constant_keeps_its_identity_and_a_change_to_it_raises(repository_of):
     closed, seen = Cart([0]), []
 
     def decide(command, cart):
@@ -166,12 +166,12 @@ async def test_another_constant_keeps_its_identity_and_a_change_to_it_causes_a_w
 
     carts = repository_of(Cart(), lambda cart, event: appending(cart, event) if event.item else closed, decide)
     assert (await carts.execute("ada", Added(0))).state == closed
-    with pytest.warns(SharedStateWarning, match="was changed in place"):
-        done = await carts.execute("ada", Added(1))
-    assert (seen, done.state) == ([False, True], Cart([0, 1]))
+    with pytest.raises(EvolveError, match="was changed in place"):
+        await carts.execute("ada", Added(1))
+    assert seen == [False, True]
 
 
-async def test_evolve_that_changes_a_default_deep_in_the_state_causes_a_warning(repository_of):
+async def test_evolve_that_changes_a_default_deep_in_the_state_raises(repository_of):
     class Line:
         notes = []  # noqa: RUF012 - the mistake under test
 
@@ -180,12 +180,11 @@ async def test_evolve_that_changes_a_default_deep_in_the_state_causes_a_warning(
         cart.items[-1].notes.append(event.item)
         return cart
 
-    with pytest.warns(SharedStateWarning, match="was changed in place"):
-        done = await repository_of(Cart(), evolve).execute("ada", Added(1))
-    assert len(done.state.items) == 1
+    with pytest.raises(EvolveError, match="was changed in place"):
+        await repository_of(Cart(), evolve).execute("ada", Added(1))
 
 
-async def test_a_changed_constant_deep_in_the_state_causes_a_warning(repository_of):
+async def test_a_changed_constant_deep_in_the_state_raises(repository_of):
     no_notes = []
 
     def new_line():
@@ -196,9 +195,8 @@ async def test_a_changed_constant_deep_in_the_state_causes_a_warning(repository_
         cart.items[-1]["notes"].append(event.item)
         return cart
 
-    with pytest.warns(SharedStateWarning, match="was changed in place"):
-        done = await repository_of(Cart(), evolve).execute("ada", Added(1))
-    assert len(done.state.items) == 1
+    with pytest.raises(EvolveError, match="was changed in place"):
+        await repository_of(Cart(), evolve).execute("ada", Added(1))
 
 
 async def test_tables_of_a_class_do_not_disturb_snapshots_and_a_class_variable_stays_shared(repository_of):
@@ -295,7 +293,7 @@ async def test_no_event_is_applied_twice_to_a_state_that_cannot_be_copied(reposi
         def __deepcopy__(self, memo):
             raise TypeError("no copies")
 
-    carts = repository_of(Stubborn(), appending)
+    carts = repository_of(Stubborn(), appending, check_states=False)
     with pytest.warns(SharedStateWarning, match="Stubborn"):
         results = [await carts.execute("ada", Added(item)) for item in range(3)]
     assert [result.state.items for result in results] == [[0, 1, 2]] * 3

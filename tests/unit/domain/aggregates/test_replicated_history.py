@@ -6,7 +6,7 @@ from itertools import permutations
 
 import pytest
 
-from calliope.domain import Change, Decider, SharedStateWarning, all_stand
+from calliope.domain import Change, Decider, StateChangedError, all_stand
 from calliope.domain.aggregates.history import History
 from crdts import VersionVector
 
@@ -146,10 +146,10 @@ def test_evolve_may_change_a_part_of_an_event_that_it_has_put_into_the_state(
     assert history.state == expected
 
 
-def test_a_policy_that_changes_its_state_causes_a_warning() -> None:
+def test_a_policy_that_changes_its_state_raises() -> None:
     decider = Decider[list[int], int, int]([], lambda *_: None, lambda amounts, amount: [*amounts, amount])
     history = History(decider, lambda amounts, _: amounts.pop())
-    with pytest.warns(SharedStateWarning, match="the conflict policy changed a list"):
+    with pytest.raises(StateChangedError, match="the conflict policy changed a list"):
         history.begin([change(1, {"berlin": 1}, "berlin"), change(2, {"lisbon": 1}, "lisbon")])
 
 

@@ -1,4 +1,4 @@
-"""The first calls are checked for common mistakes. A warning fails every test that does not expect it."""
+"""The first calls are checked for common mistakes."""
 
 import sys
 from collections import defaultdict
@@ -14,7 +14,7 @@ import attrs
 import pytest
 
 from calliope import Journal
-from calliope.domain import Decider, Process, Repository, SharedStateWarning
+from calliope.domain import Decider, Process, Rejection, Repository, StateChangedError
 from calliope.domain.states.checks import CHECKED_CALLS_MAX, CHECKED_PARTS_MAX
 from calliope.domain.testing import Scenario
 
@@ -34,9 +34,9 @@ def nothing(*_):
 
 
 @pytest.mark.parametrize("part", [[0] * 50, bytearray(3), {-1: 0}], ids=type)
-def test_one_change_by_decide_at_the_end_of_a_state_causes_a_warning(part):
+def test_one_change_by_decide_at_the_end_of_a_state_raises(part):
     decider = Decider([*map(Frozen, range(20)), part], lambda _, state: state[-1].__setitem__(-1, 1), nothing)
-    with pytest.warns(SharedStateWarning, match="decide changed"):
+    with pytest.raises(StateChangedError, match="decide changed"):
         decider.events_of(None, decider.new_state())
 
 
@@ -47,9 +47,9 @@ def test_a_private_attribute_and_a_new_key_of_a_defaultdict_are_no_changes(caplo
     assert not caplog.messages
 
 
-def test_react_that_changes_its_state_causes_a_warning():
+def test_react_that_changes_its_state_raises():
     process = Process(None, nothing, lambda notes, _: notes.clear(), lambda _, event: [event])
-    with pytest.warns(SharedStateWarning, match="react changed a list"):
+    with pytest.raises(StateChangedError, match="react changed a list"):
         process.after(None, 1)
 
 
@@ -60,8 +60,28 @@ async def test_the_first_mutable_state_may_come_from_a_snapshot(journal: Journal
         return Repository(journal, decider, Frozen, state_type=Line, snapshot_every=1)
 
     await repository().execute("a", None)
-    with pytest.warns(SharedStateWarning, match="decide changed a list"):
+    with pytest.raises(StateChangedError, match="decide changed a list"):
         await repository().execute("a", None)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("replica_id", [None, "berlin"])
+@pytest.mark.parametrize("rejects", [False, True])
+async def test_a_change_by_decide_stores_nothing_and_leaves_no_trace_however_often(journal, replica_id, rejects):
+    def decide(cents, cart):
+        if cents > 50:
+            cart.append(cents)
+            if rejects:
+                raise Rejection("over the limit")
+        return Frozen(cents)
+
+    decider = Decider([], decide, lambda cart, event: [*cart, event.value])
+    carts = Repository(journal, decider, Frozen, replica_id=replica_id)
+    await carts.execute("a", 10)
+    for _ in range(CHECKED_CALLS_MAX + 1):
+        with pytest.raises(StateChangedError, match="decide changed a list"):
+            await carts.execute("a", 500)
+    assert (await carts.execute("a", 20)).state == [10, 20]
 
 
 def test_check_states_must_be_a_bool():
@@ -92,10 +112,10 @@ def test_ordinary_parts_are_not_logged(caplog):
     assert not caplog.messages
 
 
-def test_a_change_behind_a_view_causes_a_warning():
+def test_a_change_behind_a_view_raises():
     table = {}
     decider = Decider(Frozen(MappingProxyType(table)), nothing, lambda state, event: table.update(a=event) or state)
-    with pytest.warns(SharedStateWarning, match="a mappingproxy that belongs"):
+    with pytest.raises(StateChangedError, match="a mappingproxy that belongs"):
         decider.state_of([1])
 
 
@@ -111,12 +131,12 @@ def test_a_cached_property_of_attrs_is_no_change(caplog):
 
 
 @pytest.mark.parametrize(("holder", "check_states"), [(None, None), (list, None), (tuple, True)])
-def test_decide_that_forces_a_frozen_object_causes_a_warning(holder, check_states):
+def test_decide_that_forces_a_frozen_object_raises(holder, check_states):
     def decide(_, state):
         object.__setattr__(state[0] if holder else state, "value", 1)
 
     decider = Decider(holder([Frozen()]) if holder else Frozen(), decide, nothing, check_states=check_states)
-    with pytest.warns(SharedStateWarning, match="decide changed a Frozen"):
+    with pytest.raises(StateChangedError, match="decide changed a Frozen"):
         decider.events_of(1, decider.new_state())
 
 
@@ -147,9 +167,9 @@ async def test_no_part_of_an_error_holds_the_state(journal: Journal):
     assert (await repository.load("a")).state == [1]
 
 
-def test_decide_that_forces_a_change_on_a_frozen_inner_object_warns():
+def test_decide_that_forces_a_change_on_a_frozen_inner_object_raises():
     decider = Decider(Frozen(Frozen()), lambda _, state: object.__setattr__(state.value, "value", 1), nothing)
-    with pytest.warns(SharedStateWarning, match="decide changed a Frozen"):
+    with pytest.raises(StateChangedError, match="decide changed a Frozen"):
         decider.events_of(None, decider.new_state())
 
 
@@ -158,8 +178,8 @@ def clearing(**options):
     return Decider([1], lambda command, state: state.clear() if command else None, lambda state, _: state, **options)
 
 
-def warns_if(is_expected):
-    return pytest.warns(SharedStateWarning, match="decide changed") if is_expected else nullcontext()
+def raises_if(is_expected):
+    return pytest.raises(StateChangedError, match="decide changed") if is_expected else nullcontext()
 
 
 @pytest.mark.parametrize(
@@ -178,7 +198,7 @@ def test_which_calls_are_checked(check_states, is_dev_mode, earlier, is_checked,
     decider = clearing(check_states=check_states)
     for _ in range(earlier):
         decider.events_of(0, [1])
-    with warns_if(is_checked):
+    with raises_if(is_checked):
         decider.events_of(1, [1])
 
 
@@ -186,21 +206,21 @@ def test_a_rare_command_and_a_scenario_are_checked_after_many_calls():
     decider = clearing()
     for _ in range(CHECKED_CALLS_MAX):
         decider.events_of(0, [1])
-    with warns_if(True):
+    with raises_if(True):
         decider.events_of("rare", [1])
-    with warns_if(True):
+    with raises_if(True):
         Scenario(decider).when(1).then()
 
 
 @pytest.mark.parametrize("check_states", [None, True])
 def test_the_end_of_a_large_state_is_checked_on_request(check_states):
     decider = Decider(None, lambda _, lines: lines[-1].notes.append(1), nothing, check_states=check_states)
-    with warns_if(check_states or sys.flags.dev_mode):
+    with raises_if(check_states or sys.flags.dev_mode):
         decider.events_of(None, [Line() for _ in range(CHECKED_PARTS_MAX + 1)])
 
 
 def test_a_new_entry_of_a_defaultdict_that_decide_fills_is_a_change():
-    with warns_if(True):
+    with raises_if(True):
         Decider(None, lambda key, notes: notes[key].append(1), nothing).events_of(1, defaultdict(list))
 
 
@@ -211,5 +231,5 @@ def test_a_collection_behind_a_property_is_checked_unless_it_is_still_empty(is_c
         _lines: list[int]
         lines = property(lambda order: order._lines)
 
-    with warns_if(not is_cache):
+    with raises_if(not is_cache):
         Decider(None, lambda _, order: order.lines.append(1), nothing).events_of(1, Order([] if is_cache else [1]))

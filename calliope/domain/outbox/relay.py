@@ -5,8 +5,8 @@ next relay repeats the rows, and the journal recognises their ids (`storing.py`)
 
 Invariant: a row is deleted only after the journal has it, or by `discard`.
 Invariant: the journal gets a row only after all rows with lower ids that had committed when it was read. This also
-    holds if two relays work at once, so the turn is not needed for the order. Without `strict_order`, the rows of a
-    stream with a parked row do not count for other streams.
+    holds if two relays work at once, so the turn is not needed for the order. With `strict_order=False`, the rows of
+    a stream with a parked row do not count for other streams.
 
 If a transaction commits before another one adds a row, its ids are lower, and each read that sees that row sees its
 rows too. So the journal has their events in this order.
@@ -21,6 +21,7 @@ import anyio
 from anyio.abc import TaskGroup
 
 from calliope.domain.errors import OutboxError
+from calliope.domain.outbox.connections import check_untranslated
 from calliope.domain.outbox.database import Database, connector
 from calliope.domain.outbox.restores import checked_state, count_batch, heed_restored_table
 from calliope.domain.outbox.rows import Row
@@ -36,6 +37,7 @@ from calliope.flow.clock import Clock, check_clock
 from calliope.journal import Journal
 from calliope.limits import POSITION_MAX
 from calliope.runtime.setbacks import SetbackError
+from calliope.stores.postgres.client.lent import is_instance
 
 POLL_SECONDS = 0.25
 """The longest pause between two looks at an empty outbox, by default."""
@@ -51,7 +53,7 @@ class Relay:
 
     Any number of processes may run it. One of them works at a time, and another one takes over when it ends. It waits
     while a database is unavailable. A row that the journal refuses is *parked*: it stays in the table, the log gets an
-    error, and the later rows of its stream wait; with `strict_order`, all later rows. `Outbox.relay` describes the
+    error, and all later rows wait; with `strict_order=False`, only those of its stream. `Outbox.relay` describes the
     arguments.
     """
 
@@ -64,11 +66,13 @@ class Relay:
         stop_seconds: float,
         clock: Clock,
         *,
-        strict_order: bool = False,
+        strict_order: bool = True,
     ) -> None:
         check_seconds("poll_seconds", poll_seconds)
         check_seconds("stop_seconds", stop_seconds)
         check_clock(clock)
+        if is_instance(database, "sqlalchemy", "Engine", "AsyncEngine"):
+            check_untranslated(database, table)
         self._journal = journal
         self._connect = connector(database)
         self._name = table
@@ -230,10 +234,7 @@ class Relay:
         problem = f"outbox {self._name} has parked event {row.event_id!r}, and stream {row.stream_id!r} waits"
         if self._is_strict:
             return f"{problem}: {row.error}. All later rows wait too"
-        return (
-            f"{problem}: {row.error}. Later rows of other streams overtake it; to make them wait, use"
-            " `Outbox(…, strict_order=True)`"
-        )
+        return f"{problem}: {row.error}. Later rows of other streams overtake it, because of strict_order=False"
 
     def _queued(self, outbox_id: str) -> AbstractAsyncContextManager[Turn]:
         return queued(self._journal, f"outbox {outbox_id}", self._clock)

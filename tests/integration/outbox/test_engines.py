@@ -1,4 +1,6 @@
-"""An outbox respects the pool of the application's engine, and warns that it ignores translated schemas."""
+"""An outbox respects the pool of the application's engine, and refuses translated schemas."""
+
+from functools import partial
 
 import pytest
 from sqlalchemy import StaticPool, create_engine
@@ -7,7 +9,7 @@ from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 
 from calliope import Journal
-from calliope.domain import Outbox
+from calliope.domain import Outbox, OutboxError
 from tests.helpers.outboxes import Placed, numbers
 from tests.integration.domain.view_engines import with_driver
 
@@ -29,16 +31,31 @@ async def test_a_relay_leaves_the_only_connection_of_a_pool_alone(postgres_url, 
     await greenlet_spawn(session.bind.dispose)
 
 
-@pytest.mark.parametrize(
-    ("names_schema", "translated", "warnings"), [(False, "tenant", 1), (False, "public", 0), (True, "tenant", 0)]
-)
-def test_a_translated_schema_is_reported_once(postgres_url, table, caplog, names_schema, translated, warnings):
+@pytest.mark.parametrize(("names_schema", "translated"), [(False, "public"), (True, "tenant")])
+async def test_a_map_that_leaves_the_table_alone_is_accepted(postgres_url, table, names_schema, translated):
     engine = create_engine(with_driver(postgres_url, "psycopg2"))
     outbox = Outbox(Placed, table=table if names_schema else table.partition(".")[0])
-    with Session(engine.execution_options(schema_translate_map={None: translated})) as session:
+    of_tenant = engine.execution_options(schema_translate_map={None: translated})
+    async with Journal.open("memory://") as journal:
+        outbox.relay(journal, of_tenant)
+    with Session(of_tenant) as session:
         outbox.create_table(session)
-        for number in range(2):
-            outbox.add(session, "order", Placed(number))
-        assert len(outbox.waiting(session)) == 2
+        outbox.add(session, "order", Placed(1))
+        assert len(outbox.waiting(session)) == 1
     engine.dispose()
-    assert caplog.text.count("ignores schema_translate_map") == warnings
+
+
+async def test_a_map_that_would_move_the_table_is_refused(postgres_url, table):
+    engine = create_engine(with_driver(postgres_url, "psycopg2"))
+    outbox = Outbox(Placed, table=table.partition(".")[0])
+    of_tenant = engine.execution_options(schema_translate_map={None: "tenant"})
+    refused = partial(pytest.raises, OutboxError, match=r"schema 'tenant'.*table=.public\.")
+    async with Journal.open("memory://") as journal:
+        with refused():
+            outbox.relay(journal, of_tenant)
+    with Session(of_tenant) as session:
+        with refused():
+            outbox.create_table(session)
+        with refused():
+            outbox.add(session, "order", Placed(1))
+    engine.dispose()

@@ -47,7 +47,7 @@ async def test_rows_that_the_journal_has_cost_few_further_requests(shop, journal
 async def test_later_rows_wait_for_a_parked_one_or_are_said_to_overtake_it(
     folder_in_memory, journal, caplog, refuser, is_strict
 ):
-    shop = Shop(folder_in_memory / "shop.db", strict_order=is_strict)
+    shop = Shop(folder_in_memory / "shop.db", **({} if is_strict else {"strict_order": False}))
     if refuser == "relay":
         await journal.event_stream("catalogue", Placed).persist(Placed(-1))
         await journal.delete_stream("catalogue", close=True)
@@ -59,7 +59,7 @@ async def test_later_rows_wait_for_a_parked_one_or_are_said_to_overtake_it(
     for number, stream_id in enumerate(["order-1", "order-2", "catalogue", "order-1", "order-3"]):
         shop.add(stream_id, number)
         if number >= 3:  # one later row is in the batch of the parked row, and one in the next
-            with pytest.raises(OutboxError, match="All later rows wait" if is_strict else "strict_order=True"):
+            with pytest.raises(OutboxError, match="All later rows wait" if is_strict else "strict_order=False"):
                 await relay.catch_up()
     assert await in_journal(journal, head) == ([0, 1] if is_strict else [0, 1, 3, 4])
     assert ("overtake" in caplog.text) != is_strict

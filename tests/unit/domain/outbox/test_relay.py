@@ -91,7 +91,8 @@ async def test_an_idle_relay_gives_up_its_turn_and_only_reads(shop, memory_journ
 
 
 @pytest.mark.slow
-async def test_a_refused_row_stays_and_holds_back_only_its_stream(shop, journal, caplog):
+async def test_a_refused_row_stays_and_holds_back_only_its_stream(folder_in_memory, journal, caplog):
+    shop = Shop(folder_in_memory / "shop.db", strict_order=False)
     await journal.replicated_event_stream("shared", Placed, replica_id="a", follows="observed").persist(Placed(0))
     (refused,) = shop.add("shared", 1)
     damaged, _ = shop.add("order-1", 2, 3)
@@ -226,7 +227,8 @@ async def test_a_relay_that_missed_the_loss_of_its_turn_stores_no_removed_event(
 
 
 @pytest.mark.slow
-async def test_a_removal_during_a_batch_parks_only_the_rows_of_a_closed_stream(shop, journal, monkeypatch):
+async def test_a_removal_during_a_batch_parks_only_the_rows_of_a_closed_stream(folder_in_memory, journal, monkeypatch):
+    shop = Shop(folder_in_memory / "shop.db", strict_order=False)
     await journal.event_stream("old", Placed).persist(Placed(0))
     shop.add("old", 1)
     shop.add("new", 2, 3)

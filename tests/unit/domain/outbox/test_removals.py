@@ -99,7 +99,7 @@ async def test_the_stored_notes_tell_a_deleted_stream_from_a_new_one(tmp_path):
     (tmp_path / "journal.db").write_bytes(gzip.decompress((STORED / "deleted-streams-1.db.gz").read_bytes()))
     with closing(sqlite3.connect(tmp_path / "shop.db")) as connection:
         connection.executescript((STORED / "deleted-streams-1.sql").read_text())
-    shop = Shop(tmp_path / "shop.db")
+    shop = Shop(tmp_path / "shop.db", strict_order=False)
     shop.add("order-2", 2)
     async with Journal.open(tmp_path / "journal.db") as journal:
         with pytest.raises(OutboxError, match="stream 'order-1' waits"):

@@ -31,9 +31,9 @@ class Query:
         types: stored names or classes; none: any type. A class includes its subclasses and its former names.
         skip_removed: ignore deleted events, and archived ones if the journal was opened without its archive, instead of
             raising `EventsRemovedError`.
-        ignore_unknown: the stored names of types that have no class in this program, and do not concern the query; it
-            may be empty. An event with the tags and any other type without a class then raises `UnknownEventTypeError`.
-            By default it is only logged, once for each type. An unknown subclass of one of `types` always raises.
+        ignore_unknown: the stored names of types that have no class in this program, and do not concern the query. An
+            event with the tags and any other type without a class raises `UnknownEventTypeError`. An unknown subclass
+            of one of `types` always raises.
 
     Raises:
         TypeError, ValueError: an argument is invalid.

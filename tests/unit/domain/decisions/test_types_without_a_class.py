@@ -47,7 +47,7 @@ class SeatCleaned:
 
 @dataclass
 class SeatHeld:
-    """No event, though it has the name and the fields of the unknown type."""
+    """Has no `@event`. It makes its type known only to a query without `ignore_unknown`."""
 
     seat: int
 
@@ -100,18 +100,37 @@ async def test_a_subclass_of_another_program_stops_the_write(journal, monkeypatc
 
 @at_any_time
 @pytest.mark.parametrize("tags", ["seat:7", ()])
-async def test_another_unknown_type_is_logged_once(journal, monkeypatch, caplog, when, tags):
-    query = Query(tags=tags, types=Booked)
-    await book(journal, monkeypatch, query, when, "SeatHeld", "SomeBase")
-    assert len(caplog.messages) == 1
-    assert (await journal.read(query)).events == [Booked(7)]
-    (message,) = caplog.messages
-    assert "unknown type 'SeatHeld'" in message
-    assert "@event('SeatHeld')" in message
+async def test_another_unknown_type_stops_the_write(journal, monkeypatch, when, tags):
+    with pytest.raises(UnknownEventTypeError, match=r"@event\('SeatBlocked'\)"):
+        await book(journal, monkeypatch, Query(tags=tags, types=Booked), when, "SeatBlocked", "SomeBase")
+    assert await journal.store.stream("hall") is None
+
+
+@dataclass
+class SeatViewed:
+    """Has no `@event`, and no test uses it with a journal."""
+
+    @dataclass
+    class Twice:
+        pass
 
 
 @at_any_time
-async def test_the_option_makes_it_an_error(journal, monkeypatch, when):
+@pytest.mark.parametrize("name", ["SeatViewed", "SeatViewed.Twice"])
+async def test_a_class_in_the_module_of_a_query_is_known_before_its_first_use(journal, monkeypatch, when, name):
+    await book(journal, monkeypatch, Query(tags="seat:7", types=Booked), when, name)
+    assert await journal.event_stream("hall", Booked).query().run_collect() == [Booked(7)]
+
+
+async def test_deleted_events_of_an_unknown_type_do_not_count(journal):
+    await another_program_writes(journal, "SeatBlocked")
+    await journal.event_stream("other", SeatCleaned).persist(SeatCleaned(1))
+    assert (await journal.delete_events(stream_id="other")).events == 1
+    assert (await journal.read(Query(tags="seat:7", types=Booked))).events == []
+
+
+@at_any_time
+async def test_an_empty_list_ignores_no_type(journal, monkeypatch, when):
     with pytest.raises(UnknownEventTypeError, match=r"'SeatHeld' .*ignore_unknown"):
         await book(journal, monkeypatch, Query(tags="seat:7", types=Booked, ignore_unknown=()), when, "SeatHeld")
     assert await journal.store.stream("hall") is None
@@ -160,10 +179,10 @@ async def test_a_deleted_subclass_stops_the_query(journal, tag):
         await journal.read(Query(tags="seat:7", types=Booked, ignore_unknown="BookedWithVoucher"))
 
 
-async def test_a_logged_type_still_stops_other_queries(journal):
+async def test_an_ignored_type_still_stops_other_queries(journal):
     await another_program_writes(journal, "BookedWithVoucher")  # from a release that stored no bases
     await another_program_writes(journal, "BookedWithVoucher", "unknown.booked", seat=8)
-    await journal.read(Query(tags="seat:7", types=SeatCleaned))
+    await journal.read(Query(tags="seat:7", types=SeatCleaned, ignore_unknown="BookedWithVoucher"))
     for query in (Query(tags="seat:7", types=Booked), Query(tags="seat:7", types=SeatCleaned, ignore_unknown=())):
         with pytest.raises(UnknownEventTypeError):
             await journal.read(query)
@@ -220,7 +239,7 @@ def test_the_option_takes_only_names(names):
 @pytest.mark.parametrize(("name", "ignored"), [("Gift", None), ("Gift", "Gift"), ("unknown.cleaned", ())])
 async def test_a_type_that_becomes_a_subclass_stops_the_write(journal, monkeypatch, when, name, ignored):
     await another_program_writes(journal, name, seat=1)
-    await journal.read(Query(tags="seat:1", types=Booked, ignore_unknown=ignored))
+    await journal.read(Query(tags="seat:1", types=Booked, ignore_unknown=name))
     query = Query(tags="seat:7", types=Booked, ignore_unknown=ignored)
     with pytest.raises(UnknownEventTypeError, match="subclass"):
         await book(journal, monkeypatch, query, when, name, "unknown.booked")

@@ -10,7 +10,8 @@ from crdts import GCounter
 from replication.testing import check_application
 from replication.testing.application import check
 
-SMALL = {"seed": 1, "replicas": 2, "max_steps": 6}
+SMALL = {"seed": 1, "replicas": 2, "max_steps": 6, "strict": False}
+"""Short stories with one call at a time."""
 
 
 def open_node(node, _folder):

@@ -16,6 +16,7 @@ from tests.unit.replication.testing.stories import SMALL, count, long_story_of, 
 pytestmark = pytest.mark.slow
 
 FEW = {**SMALL, "max_examples": 4}
+STRICT = {name: value for name, value in FEW.items() if name != "strict"}  # it is the default
 
 
 def test_only_a_strict_check_overlaps_two_calls():
@@ -34,7 +35,7 @@ def test_only_a_strict_check_overlaps_two_calls():
 
     first, second, *_ = story_of(open_node, {give: {}}, at_most_one, strict=True)
     assert second == first.replace(":", ", at the same time:")
-    check_application(open_node, {give_atomically: {}}, at_most_one, strict=True, **FEW)
+    check_application(open_node, {give_atomically: {}}, at_most_one, **STRICT)
     check_application(open_node, {give: {}}, at_most_one, **FEW)
 
 
@@ -53,7 +54,7 @@ def test_a_partition_falls_between_two_commits_of_an_action(strict):
     story = story_of(open_node, actions, strict=strict, max_steps=24, replicas=3)
     assert story[1].endswith("loses its connections before replicated commit 2 of that call")
     order = reversed
-    check_application(open_node, actions, strict=strict, **FEW)
+    check_application(open_node, actions, **FEW | {"strict": strict})
 
 
 def test_a_strict_check_interrupts_actions():
@@ -82,7 +83,7 @@ def test_a_dead_task_is_a_failure_unless_the_application_awaits_it():
     assert (where[:23], error) == ("the task greet has died", "KeyError: 'visitor'")
     check_application(open_app, {count: {}}, **FEW)
     is_awaited = True
-    check_application(open_app, {count: {}}, strict=True, **FEW | {"max_steps": 24})
+    check_application(open_app, {count: {}}, **STRICT | {"max_steps": 24})
 
 
 def test_a_task_that_only_outlives_its_node_is_no_failure():
@@ -90,7 +91,7 @@ def test_a_task_that_only_outlives_its_node_is_no_failure():
         tasks.append(asyncio.create_task(node.replicator.wait_until("visits", lambda _: False)))
 
     tasks = []
-    check_application(open_node, {follow: {}, count: {}}, strict=True, **FEW | {"max_steps": 24})
+    check_application(open_node, {follow: {}, count: {}}, **STRICT | {"max_steps": 24})
     assert {type(task.exception()) for task in tasks if not task.cancelled()} == {JournalClosedError}
 
 

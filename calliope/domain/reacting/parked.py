@@ -31,6 +31,7 @@ class Parked:
         traceback: where the error was raised, as text.
         is_rebuild: whether a rebuild of a projection failed at the event, which the current view may include.
         process_id: the process that should receive the event; empty if there is none, or it is unknown.
+        receiver: the aggregate whose later commands a receptor holds behind this command; empty if it holds none.
     """
 
     position: int
@@ -44,6 +45,7 @@ class Parked:
     traceback: str = field(default="", repr=False, compare=False)
     is_rebuild: bool = field(default=False, repr=False, compare=False)
     process_id: str = field(default="", repr=False, compare=False)
+    receiver: str = field(default="", repr=False, compare=False)
 
 
 def in_words(error: BaseException) -> str:

@@ -20,9 +20,12 @@ class EventParked:
         event_type: its stored type name; empty if the record is damaged.
         stream_id: its stream; empty if the record is damaged.
         error: the text of the last error.
-        attempts: how often the event was tried. 0: it is *held*, because an earlier event of its process is parked.
+        attempts: how often the event was tried. 0: it is *held*, because an earlier event of its process,
+            or an earlier command to its receiver, is parked.
         traceback: where the last error was raised; empty in events of releases before 0.2.
         process_id: the process that should receive the event; empty if there is none, or it is unknown.
+        receiver: the aggregate whose later commands a receptor holds behind this one; otherwise empty. `process_id`
+            cannot serve here: a partition of a receptor of 0.12.0 would try forever to release what belongs to another.
     """
 
     position: int
@@ -32,6 +35,7 @@ class EventParked:
     attempts: int
     traceback: str = field(default="", compare=False, repr=False)
     process_id: str = field(default="", compare=False, repr=False, kw_only=True)
+    receiver: str = field(default="", compare=False, repr=False, kw_only=True)
 
 
 @event("calliope.event-skipped")

@@ -29,7 +29,7 @@ class ReceptorRejected:
 @event("calliope.receptor.parked")
 @dataclass(frozen=True)
 class ReceptorParked:
-    """A command failed at every attempt, and the receptor continued without it.
+    """A command failed at every attempt, or is held behind one that did. The receptor continued without it.
 
     Attributes:
         cause_id: the id of the event that caused it.

@@ -66,6 +66,7 @@ class Shop:
             events=Ordered | Overdue,
             commands=Remind,
             deliver=self.deliver,
+            unique_ids=False,
             **self.clocks,
         )
 
@@ -77,6 +78,7 @@ class Shop:
             events=Ordered,
             commands=Invoice,
             deliver=self.deliver,
+            unique_ids=False,
             clock=self.clock,
         )
 

@@ -180,7 +180,7 @@ async def test_an_event_that_a_process_cannot_take_is_parked_and_all_others_are_
             raise LookupError("no such thing")
         return react(state, event)
 
-    manager = world.manager(Process((), correlate, fussy, evolve))
+    manager = world.manager(Process((), correlate, fussy, evolve), strict_order=False)
     async with manager.running():
         for happening in (Paid("17"), Paid("18"), Confirmed("17")):
             await world.happens(happening)

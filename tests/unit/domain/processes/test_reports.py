@@ -64,9 +64,9 @@ def next_message():
     handler.close()
 
 
-def manager_of(journal, react, evolve=lambda state, event: state, deliver=refuse):
+def manager_of(journal, react, evolve=lambda state, event: state, deliver=refuse, **options):
     process = Process([], lambda record: record.stream_id, react, evolve)
-    return ProcessManager(journal, "billing", process, events=Placed, commands=Bill, deliver=deliver)
+    return ProcessManager(journal, "billing", process, events=Placed, commands=Bill, deliver=deliver, **options)
 
 
 @pytest.mark.parametrize("sender", ["receptor", "process", "completed process"])
@@ -86,7 +86,10 @@ async def test_a_rejection_is_logged_with_the_full_id_of_the_stream(journal: Jou
 
 async def test_a_restarted_manager_logs_a_rejection_with_the_full_id_of_the_stream(tmp_path, next_message):
     (tmp_path / "a.db").write_bytes(gzip.decompress((STORED / "rejected-in-1.db.gz").read_bytes()))
-    async with Journal.open(tmp_path / "a.db") as journal, manager_of(journal, lambda *_: None).running():
+    async with (
+        Journal.open(tmp_path / "a.db") as journal,
+        manager_of(journal, lambda *_: None, unique_ids=False).running(),
+    ):
         assert "Bill() to 'order-1' was rejected" in await next_message()
 
 
@@ -122,7 +125,9 @@ async def test_a_process_never_reacts_with_a_state_that_lacks_a_stored_event(jou
     await orders.persist([Placed([1]), Placed([0])])
     async with manager_of(journal, lambda state, event: None if event.items[0] else reacted.set()).running():
         await reacted.wait()
-    broken = manager_of(journal, lambda state, event: states.append(state), lambda _, event: 1 / event.items[0])
+    broken = manager_of(
+        journal, lambda state, event: states.append(state), lambda _, event: 1 / event.items[0], strict_order=False
+    )
     async with broken.running():
         for _ in range(2):
             position = (await orders.persist(Placed([1]))).position

@@ -1,4 +1,4 @@
-"""With `strict_order`, a process waits at its parked event. A retry without an effect is reported in any case."""
+"""A process waits at its parked event. A retry without an effect is reported in any case."""
 
 import json
 from dataclasses import replace
@@ -35,7 +35,7 @@ def failing_at(broken):
 
 
 def strict(world, broken=(), **options):
-    return world.manager(failing_at(broken), strict_order=True, **options)
+    return world.manager(failing_at(broken), **options)
 
 
 async def decide(world, decision=ParkedEvents.retry):
@@ -103,8 +103,8 @@ async def test_events_of_one_chunk_are_held_and_released_also_without_the_option
     assert await received(world) == ("Confirmed", "Paid")
 
 
-async def test_by_default_the_deadline_overtakes_and_the_retry_says_so(world, caplog):
-    async with world.manager(failing_at(broken := [Paid("17")])).running():
+async def test_without_strict_order_the_deadline_overtakes_and_the_retry_says_so(world, caplog):
+    async with world.manager(failing_at(broken := [Paid("17")]), strict_order=False).running():
         await pay_in_time(world)
         broken.clear()
         caplog.clear()

@@ -1,4 +1,4 @@
-"""Events that share an id get commands of their own with `unique_ids`, and a warning without it."""
+"""Events that share an id get commands of their own by default. A follower that has used other ids does not start."""
 
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
@@ -71,22 +71,22 @@ async def test_each_stream_gets_its_command_once_also_with_two_workers(journal, 
     gateway = Gateway()
     for number in (1, 2, 3):
         await order(journal, number, event_id)
-    async with gateway.follower(kind, journal, unique_ids=True).running():
-        await gateway.catch_up(kind, journal, unique_ids=True)
+    async with gateway.follower(kind, journal).running():
+        await gateway.catch_up(kind, journal)
     await journal.snapshots.delete_snapshots(f"calliope:{kind}:billing/checkpoint")
-    await gateway.catch_up(kind, journal, unique_ids=True)
+    await gateway.catch_up(kind, journal)
     assert gateway.numbers == [1, 2, 3]
     assert not caplog.records
 
 
 @KINDS
 @SHARED_IDS
-async def test_by_default_the_ids_stay_and_a_warning_names_both_streams(journal, kind, event_id, caplog):
+async def test_with_false_the_ids_stay_and_a_warning_names_both_streams(journal, kind, event_id, caplog):
     gateway = Gateway()
     first = await order(journal, 1, event_id)
     await order(journal, 2, event_id)
     other = await order(journal, 3)
-    await gateway.catch_up(kind, journal)
+    await gateway.catch_up(kind, journal, unique_ids=False)
     assert gateway.by_id == {id_of_0_7_0(kind, first): 1, id_of_0_7_0(kind, other): 3}
     [warning] = caplog.messages
     assert all(part in warning for part in ("'order-1'", "'order-2'", "unique_ids"))
@@ -110,13 +110,13 @@ async def test_a_parked_event_is_handled_although_another_stream_has_its_id(jour
     gateway.broken.add(2)
     for number, event_id in ((1, "run-1"), (2, "run-1"), (3, None)):
         await order(journal, number, event_id)
-    async with gateway.follower(kind, journal, unique_ids=True).running():
+    async with gateway.follower(kind, journal).running():
         await rest()
         gateway.broken.clear()
         [parked] = await ParkedEvents(journal).all()
         await ParkedEvents(journal).retry(parked)
         await rest()
-    assert gateway.numbers == [1, 3, 2]
+    assert gateway.numbers == ([1, 3, 2] if kind == "receptor" else [1, 2, 3])
 
 
 @KINDS
@@ -125,12 +125,12 @@ async def test_a_renumbered_copy_repeats_no_reaction_and_no_command(journal, kin
     await journal.event_stream("deleted", Bill).persist([Bill(0)] * 4)
     for number in (1, 2, 3):  # a reaction has three records, so each old position leads to the next order in the copy
         await order(journal, number, "run-1")
-        await gateway.catch_up(kind, journal, unique_ids=True)
+        await gateway.catch_up(kind, journal)
     await journal.delete_stream("deleted")
     async with Journal.open("memory://") as copy:
         await copy_journal(journal, copy, renumber=True)
         await order(copy, 4)
-        await gateway.catch_up(kind, copy, unique_ids=True)
+        await gateway.catch_up(kind, copy)
         if kind == "process":
             assert (await gateway.follower(kind, copy).status("all")).state == 4
     assert gateway.numbers == [1, 2, 3, 4]
@@ -140,7 +140,7 @@ async def test_a_renumbered_copy_repeats_no_reaction_and_no_command(journal, kin
 @pytest.mark.parametrize(
     ("value", "error", "text"),
     [
-        (None, TypeError, "True, False or a datetime, not None"),
+        (1, TypeError, "True, False or a datetime, not 1"),
         ("2027-02-01", TypeError, "True, False or a datetime"),
         (datetime(2027, 2, 1, tzinfo=UTC).replace(tzinfo=None), ValueError, "time zone"),
     ],

@@ -43,6 +43,9 @@ class Agreement(Protocol):
     async def call_roll(self, timeout: float, *, is_read: bool) -> None:
         """After members have changed, wait until a majority that was just reached overlaps those of other replicas.
 
-        This returns before the timeout in any case. Call it last, so that it takes no time from a wait that can fail.
+        Call it last: a write may spend most of the timeout here, although it need not fail.
+
+        Raises:
+            QuorumTimeoutError: a living member has not reported in time, or its entries have not arrived.
         """
         ...

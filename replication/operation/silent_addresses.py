@@ -1,7 +1,7 @@
 """`SilentAddresses`: reports the addresses in `peers` for which cleanup waits, although no member is known there.
 
-Such an address may belong to a new node that already takes writes. So the stable version waits for it, also if a
-removed member has listened there (`core/stability.py`). Only an operator knows whether a node will come.
+Such an address may belong to a new node that already takes writes. So the stable version waits for it, unless this
+node has known a removed member there (`core/members/listed.py`). Only an operator knows whether a node will come.
 
 A node that reaches no member reports nothing: its network or its hub may be down, and `remove_peer` would cut it off.
 The exception is the last member of a cluster, which has no member left to reach.
@@ -84,4 +84,5 @@ class SilentAddresses:
         # Our own address is reported: behind NAT it may never answer here, and it counts as a further replica.
         ids, addresses = {each.replica_id for each in (ours, *others)}, {each.address for each in others}
         answers = self._links.answers().items()
-        return [address for address, replica_id in answers if replica_id not in ids and address not in addresses]
+        silent = [address for address, replica_id in answers if replica_id not in ids and address not in addresses]
+        return [address for address in silent if not core.is_of_removed(address)]

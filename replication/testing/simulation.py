@@ -91,6 +91,7 @@ class Simulation:
         habits = marks_sent, collects_eagerly, checksum_ring
         self._around = Surroundings(self.time, self.random, self.network, self.checks, settings, core_type, *habits)
         self._expected = expected
+        self._founders: set[str] = set()  # the replicas that `expected` counts, as far as they have joined
         self._disk_type = disk_type
         self._make_values = make_values
         self._commit_seconds = commit_seconds
@@ -111,7 +112,10 @@ class Simulation:
         if clone_of:
             disk.clone(self.replicas[clone_of].disk)
         expected = max(self._expected, len(self.replicas) + 1 - len(self.checks.removed))
-        replica = SimulatedReplica(replica_id, disk, self._around, clock, self._commit_seconds, expected)
+        if len(self._founders) < self._expected:
+            self._founders.add(replica_id)
+        listed = self._founders if expected == self._expected else self.replicas.keys() - self.checks.removed
+        replica = SimulatedReplica(replica_id, disk, self._around, clock, self._commit_seconds, expected, listed)
         self.replicas[replica_id] = replica
         self.start(replica_id)
         return replica

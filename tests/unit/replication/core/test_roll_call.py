@@ -106,25 +106,52 @@ def test_no_change_is_put_ahead_of_a_question_for_a_majority():
     assert not anna.messages(Digest, "carla")
 
 
-@pytest.mark.parametrize(("settings", "seconds"), [(None, 3), (PATIENT, REPORT_SECONDS_MAX)])
-def test_members_that_never_report_delay_calls_only_once(settings, seconds):
-    anna = with_two_new_peers(settings)
+def test_silent_members_delay_calls_only_once():
+    anna = with_two_new_peers()
     call(anna)
-    assert ended(anna.wait(seconds - 1)) == []
+    assert ended(anna.wait(2)) == []
     assert ended(anna.wait(2)) == ["write", "read"]
     call(anna)
     assert ended(anna) == ["write", "read"]
 
 
-@pytest.mark.parametrize(("settings", "seconds"), [(None, 3), (PATIENT, FETCH_SECONDS_MAX)])
-def test_entries_that_never_arrive_delay_reads_only_once(settings, seconds):
-    anna = with_two_new_peers(settings)
+def test_no_call_passes_living_members_that_have_not_reported_after_two_changes():
+    anna = with_two_new_peers(PATIENT)
+    call(anna)
+    assert ended(anna.wait(10 * REPORT_SECONDS_MAX)) == []
+
+
+def test_after_a_single_change_a_living_member_delays_writes_only_once():
+    anna = Replica(settings=PATIENT).meet("ben")
+    call(anna)
+    assert ended(anna.wait(REPORT_SECONDS_MAX - 1)) == []
+    assert ended(anna.wait(2)) == ["write"]
+    call(anna)
+    assert ended(anna) == ["write"]
+
+
+def test_the_entries_of_a_silent_member_delay_reads_only_once():
+    anna = with_two_new_peers()
     report(anna, "ben", vector(ben=1))
     report(anna, "carla")
     call(anna)
-    assert ended(anna.wait(seconds - 1)) == ["write"]
+    assert ended(anna.wait(2)) == ["write"]
     assert ended(anna.wait(2)) == ["write", "read"]
     assert not anna.wait(10).core.is_roll_call_open
+
+
+def test_a_read_waits_for_the_entries_of_a_living_member_until_it_no_longer_reports_them():
+    anna = Replica(settings=PATIENT).meet("ben").hear_of("ben", Told("carla"))
+    call(anna)
+
+    def answer(held):
+        anna.hear("ben", Answer("anna", anna.messages(Question)[-1].number, "carla", held))
+
+    for number in (1, 9):
+        answer(vector(carla=number))
+        assert ended(anna.wait(FETCH_SECONDS_MAX + 2)) == ["write"]
+    answer(NOTHING)  # it was restored
+    assert ended(anna) == ["write", "read"]
 
 
 def test_a_caller_that_gave_up_is_not_told():

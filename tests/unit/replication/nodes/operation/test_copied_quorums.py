@@ -1,4 +1,4 @@
-"""A read at a majority that relies on a replica which may be an older copy causes a warning. No other read does."""
+"""A replica that may be an older copy counts for no read at a majority. A loss that shows later causes a warning."""
 
 import json
 import shutil
@@ -10,17 +10,18 @@ import pytest
 
 from calliope import Journal
 from crdts import ORSet
-from replication import Node
+from replication import Node, QuorumTimeoutError
 from replication.core.quorums.questions import Questions
 from replication.restarts import restores
+from replication.restarts.birth_times import birth_ns
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.waiting import until
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import add, in_virtual_time
 
 pytestmark = [pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
 PATIENCE = 60
-DOUBT = "a read at a majority relies on replica b, which runs on copied files"
 SAMPLE = Path(__file__).parents[4] / "data" / "stored" / "doubts-1.json"
 
 
@@ -51,37 +52,70 @@ def doubts(caplog):
     return [each for each in caplog.messages if "majority" in each]
 
 
+async def is_refused(node) -> bool:
+    """Return whether a read at a majority fails, although the other running node answers."""
+    await read(node, 2)
+    try:
+        await node.replicator.get("set", ORSet, "majority", 0.2)
+    except QuorumTimeoutError as error:
+        return "restored or copied" in str(error)
+    return False
+
+
+def copy_over(folder, files):
+    (folder / "b/j.db-mark").unlink()
+    for file in (folder / "backup").glob(files):
+        shutil.copy2(file, folder / "b")
+
+
+def replace_folder(folder):
+    shutil.rmtree(folder / "b")
+    shutil.copytree(folder / "backup", folder / "b")
+
+
+RESTORES = {
+    "all files": lambda folder: copy_over(folder, "j.db*"),
+    "the journal": lambda folder: copy_over(folder, "j.db"),
+    "the folder": replace_folder,
+}
+
+
 @pytest.mark.anyio
 @pytest.mark.parametrize("reader", "bc")
-@pytest.mark.parametrize("files", ["j.db*", "j.db"])
-async def test_a_read_that_relies_on_a_copy_warns_once_in_each_run_until_it_has_caught_up(
-    tmp_path, caplog, reader, files
-):
+@pytest.mark.parametrize("restore", RESTORES)
+async def test_a_copy_counts_for_no_read_until_it_has_caught_up(tmp_path, caplog, reader, restore):
     async with nodes_in(tmp_path) as node:
-        (tmp_path / "b/j.db-mark").unlink()
-        for file in (tmp_path / "backup").glob(files):
-            shutil.copy2(file, tmp_path / "b")
-        for run in (1, 2):
+        RESTORES[restore](tmp_path)
+        for _ in range(2):
             async with node("b") as b, node("c") as c:
-                assert await read(b, 2) == {"tea"}
-                assert len(doubts(caplog)) == run - 1
-                for _ in range(2):
-                    assert await read({"b": b, "c": c}[reader]) == {"tea"}
-            assert [DOUBT in each for each in doubts(caplog)] == [True] * run
+                assert await is_refused({"b": b, "c": c}[reader])
+        assert not doubts(caplog)
         async with node("b") as b, node("c"), node("a"):
-            assert await read(b, "all") == {"tea", "milk"}
-            with anyio.fail_after(PATIENCE):
-                while (await b.journal.store.remembered())["doubts"]:  # noqa: ASYNC110 - nothing announces it
-                    await anyio.sleep(0.01)
-        caplog.clear()
+            assert await read(b) == {"tea", "milk"}
+            await until(lambda: not b._core.is_recovering)
         async with node("b") as b, node("c") as c:
             assert await read(b) == await read(c) == {"tea", "milk"}
-        assert not doubts(caplog)
+
+
+@pytest.mark.anyio
+async def test_a_new_mode_is_no_sign_of_a_copy(tmp_path):
+    async with nodes_in(tmp_path) as node:
+        if not birth_ns(tmp_path):
+            pytest.skip("this file system has no birth times")
+        lock = tmp_path / "b/j.db-node"
+        for _ in range(2):  # the second time, the mode stays as it is
+            changed = lock.stat().st_ctime_ns
+            while lock.stat().st_ctime_ns == changed:
+                for file in (tmp_path / "b").iterdir():
+                    file.chmod(0o660)
+            async with node("b") as b, node("c") as c:
+                assert not b._core.is_recovering
+                assert await read(b) == await read(c) == {"tea", "milk"}
 
 
 @pytest.mark.anyio
 @pytest.mark.parametrize("is_cancelled", [False, True])
-async def test_a_copy_from_the_last_run_shows_without_its_lock_file(tmp_path, caplog, is_cancelled):
+async def test_a_copy_from_the_last_run_shows_without_its_lock_file(tmp_path, is_cancelled):
     async with nodes_in(tmp_path) as node:
         with anyio.CancelScope() as scope:
             async with node("a") as a, node("b"):
@@ -93,18 +127,16 @@ async def test_a_copy_from_the_last_run_shows_without_its_lock_file(tmp_path, ca
                     await anyio.sleep_forever()
         shutil.copytree(tmp_path / "hot", tmp_path / "b", dirs_exist_ok=True)
         async with node("b") as b, node("c"):
-            assert await read(b) == {"tea", "milk"}
-    assert DOUBT in caplog.text
+            assert await is_refused(b)
 
 
 @pytest.mark.anyio
-async def test_a_mark_file_shows_a_disk_image(tmp_path, caplog, monkeypatch):
+async def test_a_mark_file_shows_a_disk_image(tmp_path, monkeypatch):
     monkeypatch.setattr(restores, "_changed", lambda _: b"an image keeps this time")
     async with nodes_in(tmp_path, mark_file=tmp_path / "mark") as node:
         shutil.copytree(tmp_path / "backup", tmp_path / "b", dirs_exist_ok=True)
         async with node("b") as b, node("c"):
-            assert await read(b) == {"tea"}
-    assert DOUBT in caplog.text
+            assert await is_refused(b)
 
 
 @pytest.mark.anyio
@@ -117,14 +149,13 @@ async def test_a_restart_is_no_sign_of_a_loss(tmp_path, caplog, has_mark_file):
 
 
 @pytest.mark.anyio
-async def test_a_stored_doubt_goes_on(tmp_path, caplog):
+async def test_a_stored_doubt_goes_on(tmp_path):
     async with nodes_in(tmp_path) as node:
         async with Journal.open(tmp_path / "b/j.db") as journal:
             for name, fact in json.loads(SAMPLE.read_text()).items():
                 await journal.store.remember(name, bytes.fromhex(fact))
         async with node("b") as b, node("c"):
-            await read(b)
-    assert DOUBT in caplog.text
+            assert await is_refused(b)
 
 
 @pytest.mark.parametrize("had_disks", [False, True])
@@ -185,12 +216,12 @@ async def test_reads_rely_on_a_checked_start_without_a_warning(cluster, caplog, 
 @in_virtual_time
 async def test_a_doubt_does_not_ask_for_ever_while_a_member_is_away(cluster, monkeypatch):
     await cluster.form("abc")
-    await cluster.stop("a", "b")
-    cluster.stores["b"] = store = copy_of(cluster.stores["b"])
+    await cluster.stop("a", "c")
+    cluster.stores["c"] = store = copy_of(cluster.stores["c"])
     await store.remember("doubts", bytes.fromhex(json.loads(SAMPLE.read_text())["doubts"]))
     asked, answer = [], Questions.answer
     monkeypatch.setattr(Questions, "answer", lambda *arguments: (asked.append(arguments), answer(*arguments)))
-    await cluster.start("b", "c")
+    await cluster.start("c", "b")
     await anyio.sleep(200)
     count = len(asked)
     await anyio.sleep(200)

@@ -1,9 +1,11 @@
-"""An address in `peers` at which no member answers holds cleanup back, and a node says so."""
+"""A silent address in `peers` holds cleanup back and is reported, unless it is that of a former member."""
 
 import anyio
 import pytest
 
 from crdts import GCounter
+from replication import QuorumTimeoutError
+from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import add, in_virtual_time, stored_keys
 
 
@@ -21,32 +23,60 @@ async def with_one_list(cluster, names):
     return a
 
 
+async def is_cleaned_up(node) -> bool:
+    await node.replicator.update("old", GCounter, GCounter.increment)
+    await node.replicator.delete("old")
+    await anyio.sleep(60)
+    return await stored_keys(node, "old") == []
+
+
 @pytest.mark.parametrize("names", ["ac", "abc"])
-@pytest.mark.parametrize("ending", ["remove", "leave", "remove and restart"])
+@pytest.mark.parametrize("ending", ["remove", "leave", "remove and restart", "restart and remove", "upgrade"])
 @in_virtual_time
-async def test_a_former_members_address_is_reported_until_it_is_taken_out(cluster, caplog, names, ending):
+async def test_nothing_waits_for_a_former_members_address(cluster, caplog, names, ending):
     a = await with_one_list(cluster, names)
     if ending == "leave":
         await cluster.nodes["c"].leave()
     await cluster.stop("c")
+    if ending in ("restart and remove", "upgrade"):
+        await cluster.stop("a")
+        if ending == "upgrade":  # release 0.12.0 has stored only the addresses that members announce
+            cluster.stores["a"] = copy_of(cluster.stores["a"])
+            await cluster.stores["a"].remember("listed", None)
+        a = await cluster.start("a", *names)
     if ending != "leave":
         await a.remove("c")
     if ending == "remove and restart":
-        await cluster.stop("a")
-        a = await cluster.start("a", *names)
-    await a.replicator.update("old", GCounter, GCounter.increment)
-    await a.replicator.delete("old")
-    await anyio.sleep(299)
+        for peers in ((), names):  # a start without addresses forgets none
+            await anyio.sleep(5)
+            await cluster.stop("a")
+            a = await cluster.start("a", *peers)
+    await add(a, "second", replicas="all")
+    assert await is_cleaned_up(a)
+    await anyio.sleep(400)
     assert advised(caplog) == []
-    await anyio.sleep(70)
-    assert advised(caplog) == ["c"]
-    await anyio.sleep(1_000)
-    assert (advised(caplog), await stored_keys(a, "old")) == (["c", "c"], ["old"])
 
-    a.remove_peer("c")
+
+@pytest.mark.parametrize("address", ["d", "c"])
+@in_virtual_time
+async def test_a_newly_listed_address_counts_after_a_removal(cluster, caplog, address):
+    a = await with_one_list(cluster, "abc")
+    await cluster.stop("c")
+    await a.remove("c")
+    if address == "c":
+        a.remove_peer("c")
+    a.add_peer(address)
+    with pytest.raises(QuorumTimeoutError, match=f"required 3 .* {address} has not answered.* call remove_peer"):
+        await add(a, "second", replicas="all")
+    assert not await is_cleaned_up(a)
+    await anyio.sleep(300)
+    assert advised(caplog) == [address]
+    await anyio.sleep(1_000)
+    assert advised(caplog) == [address, address]
+
+    a.remove_peer(address)
     assert a._silent_addresses.long_silent() == {}
-    await anyio.sleep(60)
-    assert await stored_keys(a, "old") == []
+    assert await is_cleaned_up(a)
 
 
 @in_virtual_time

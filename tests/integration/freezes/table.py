@@ -3,6 +3,7 @@
 The product keeps its own time limits here, so most rows take 10 to 40 seconds.
 """
 
+import re
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing
@@ -218,15 +219,14 @@ after_a_write = partial(run_to_the_head, then=flush_and_freeze)
 
 
 async def is_named_and_ended(trial: Trial, call: Callable[[], Awaitable[object]]) -> None:
-    """Check that a call waits, that its only warning names the worker's sessions, and that the remedy works."""
+    """Check that a call names the worker's sessions, ends them, and goes on. Each event counts once."""
     async with trial.frozen() as worker:
         sessions = trial.sessions("xact_start IS NOT NULL AND wait_event = 'ClientRead'")
-        async with waiting_for(call) as has_returned:
-            remedy = await trial.remedy()
-            assert remedy == "SELECT " + ", ".join(f"pg_terminate_backend({each})" for each in sessions)
-            assert not has_returned.is_set()
-            sql(trial.url, remedy)
-        assert (await sales_in(trial.url), len(trial.warnings())) == ([1, 2], 1)
+        await call()
+        named, *ended = trial.warnings()
+        assert named.endswith("SELECT " + ", ".join(f"pg_terminate_backend({each})" for each in sessions))
+        assert [int(re.findall(r"has ended PostgreSQL session (\d+)", each)[0]) for each in ended] == sessions
+        assert await sales_in(trial.url) == [1, 2]
         await worker.finish()
     assert await sales_in(trial.url) == [1, 2]
 

@@ -1,7 +1,6 @@
 """A row of `table.py`, and the means to freeze its worker with SIGSTOP, as a paused container is frozen."""
 
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -117,15 +116,6 @@ class Trial:
 
     def warnings(self) -> list[str]:
         return [record.getMessage() for record in self._log.get_records("call") if record.levelname != "INFO"]
-
-    async def remedy(self) -> str:
-        """Wait for a warning that says how to end sessions, and return that SQL."""
-
-        def found() -> list[str]:
-            return re.findall(r"SELECT pg_terminate_backend.*", "\n".join(self.warnings()))
-
-        await until(found)
-        return found()[0]
 
     def sessions(self, condition: str) -> list[int]:
         """Return the process ids of the sessions of this database that meet a condition."""

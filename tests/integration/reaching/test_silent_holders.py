@@ -120,6 +120,19 @@ async def test_a_silent_holder_of_the_row_is_named(place, url, caplog):
         assert await view.fetch("SELECT n FROM sold") == [(1,)]
 
 
+async def test_only_a_silent_worker_is_ended_and_the_next_gets_twice_the_time(place, driver, monkeypatch, caplog):
+    monkeypatch.setattr(holders, "END_SECONDS", 1.0)
+    monkeypatch.setattr(holders, "_patience", {})
+    async with selling(with_driver(place.operators_url, driver)) as (projection, view):
+        await is_named(place, caplog, ROW, projection.catch_up)  # an operator, who is silent for longer
+        assert "has ended PostgreSQL" not in caplog.text
+        for seconds in (1, 2):
+            with silent_session(place, f"SELECT {holders.MARK}; {ROW}") as session:
+                await lock_row(view)
+            assert f"has ended PostgreSQL session {session} " in caplog.messages[-1]
+            assert f"no sign of life for {seconds} seconds" in caplog.messages[-1]
+
+
 async def test_a_silent_writer_that_keeps_a_view_from_opening_is_named(place, url, caplog):
     async def open_newer():
         async with SqlView(url, TABLE, INDEX):

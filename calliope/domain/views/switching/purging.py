@@ -8,12 +8,15 @@ from typing import Any
 
 import anyio
 from sqlalchemy import text
+from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
 from calliope.domain.views.engines.engine import quoted, run_sql, sqlite_engine, transaction
+from calliope.domain.views.engines.waiting import LOCK_NOT_AVAILABLE
 from calliope.domain.views.switching.postgres_switch import WAIT_MILLISECONDS
 from calliope.domain.views.switching.sqlite_switch import pin_row_numbers
-from calliope.domain.views.tables.postgres_shape import materialized_over
+from calliope.domain.views.tables.postgres_shape import materialized_from, materialized_over
+from calliope.stores.postgres.client.outages import sqlstate_of
 
 READERS_SECONDS = 2.0
 """How long one attempt waits for transactions that can still read the deleted rows."""
@@ -41,11 +44,11 @@ _SAMPLED = text(
     " WHERE pg_class.oid = CAST(:table AS regclass)"
 )
 
-# A refresh here would make the erasure of the tables wait for the readers of these views, and fail with it.
+# The catalog does not know what a function reads. A refresh on suspicion could replace the rows of an unrelated report.
 _NOT_REFRESHED = (
-    "the materialized views %s may keep data of forgotten people, and `remains_of` overlooks them. Refresh and ANALYZE"
-    " them now, each after those that it reads. If one is then empty, drop it and create it again, which also deletes"
-    " its statistics"
+    "the materialized views %s may keep data of forgotten people, because Calliope cannot see what they read. If they"
+    " read the view, refresh and ANALYZE them now, each after those that it reads. If one is then empty, drop it and"
+    " create it again, which also deletes its statistics"
 )
 
 _logger = logging.getLogger(__name__)
@@ -76,9 +79,11 @@ async def purge_file(path: Path, tables: Collection[str]) -> None:
 async def purge_tables(engine: AsyncEngine, tables: Collection[str]) -> None:
     """Remove the deleted rows of PostgreSQL tables, and the samples of them in the planner's statistics.
 
+    Then refresh the materialized views that read these tables.
+
     Raises:
         TimeoutError: a transaction can still read the rows.
-        PermissionError: the role does not own a table.
+        PermissionError: the role does not own a table or a materialized view, or cannot delete its samples.
     """
     async with transaction(engine, level="AUTOCOMMIT") as connection:
         await _wait_for_readers(connection)
@@ -91,11 +96,40 @@ async def purge_tables(engine: AsyncEngine, tables: Collection[str]) -> None:
                 owned.append(found.name)
         for table in owned:
             await run_sql(connection, f"VACUUM (ANALYZE, INDEX_CLEANUP ON) {table}")
-        if outdated := await materialized_over(connection, tables):
-            _logger.warning(_NOT_REFRESHED, outdated)
+        known = await materialized_from(connection, tables)
+        suspected = await materialized_over(connection, tables)
     for table in owned:
         async with transaction(engine) as connection:
             await _forget_samples(connection, table)
+    for each in known:
+        if each.is_filled:
+            await _refresh(engine, each.name, is_owner=each.is_owner)
+    if unknown := [name for name in suspected if all(name != each.name for each in known)]:
+        _logger.warning(_NOT_REFRESHED, unknown)
+
+
+async def _refresh(engine: AsyncEngine, name: str, *, is_owner: bool) -> None:
+    """Fill a materialized view again. CONCURRENTLY would leave the old rows in its file."""
+    if not is_owner:
+        raise PermissionError(
+            f"cannot refresh the materialized view {name}, which reads its tables, because its role does not own it."
+            " Change its owner, or make the role a member of the owner"
+        )
+    try:
+        async with transaction(engine) as connection:
+            await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")  # new readers queue meanwhile
+            await run_sql(connection, f"REFRESH MATERIALIZED VIEW {name}")
+            await run_sql(connection, f"ANALYZE {name}")
+            is_empty = (await run_sql(connection, f"SELECT 1 FROM {name} LIMIT 1")).first() is None
+            keeps_samples = is_empty and (await connection.execute(_SAMPLED, {"table": name})).first() is not None
+    except DBAPIError as error:
+        if sqlstate_of(error) != LOCK_NOT_AVAILABLE:
+            raise
+        raise TimeoutError(f"cannot refresh the materialized view {name} while a long transaction uses it") from None
+    if keeps_samples:
+        raise PermissionError(
+            f"cannot delete the planner's samples of the empty materialized view {name}: drop it, and create it again"
+        )
 
 
 async def _forget_words(connection: AsyncConnection, tables: Collection[str]) -> None:

@@ -3,9 +3,9 @@
 import json
 from collections.abc import Collection, Sequence
 from graphlib import TopologicalSorter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from sqlalchemy import text
+from sqlalchemy import Row, text
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from calliope.domain.views.engines.engine import quoted
@@ -79,6 +79,23 @@ _USERS = text(
     )
     SELECT id::regclass::text FROM users WHERE catalog = 'pg_class'::regclass"""
 )
+_DEPENDENT = text(
+    """
+    WITH RECURSIVE relatives (id) AS (
+        SELECT to_regclass(json_array_elements_text(CAST(CAST(:names AS text) AS json)))::oid
+        UNION SELECT CASE id WHEN inhrelid THEN inhparent ELSE inhrelid END
+        FROM relatives JOIN pg_inherits ON id IN (inhrelid, inhparent)
+    ), users (id, depth) AS (
+        SELECT id, 0 FROM relatives
+        UNION SELECT ev_class, depth + 1 FROM users
+        JOIN pg_depend ON refclassid = 'pg_class'::regclass AND refobjid = id
+        JOIN pg_rewrite r ON classid = r.tableoid AND objid = r.oid WHERE ev_class <> id AND depth < 100
+    )
+    SELECT oid::regclass::text AS name, relispopulated AS is_filled, pg_has_role(relowner, 'USAGE') AS is_owner
+    FROM pg_class JOIN (SELECT id, max(depth) AS depth FROM users GROUP BY id) AS deepest ON id = oid
+    WHERE relkind = 'm' AND NOT starts_with(relnamespace::regnamespace::text, 'calliope_rebuild_')
+    ORDER BY depth, oid"""
+)
 
 
 class Counterparts(NamedTuple):
@@ -110,6 +127,14 @@ async def referred_first(connection: AsyncConnection, schema: str, tables: Colle
         if referred in tables:
             order.add(referring, referred)
     return [name for name in order.static_order() if name in tables]
+
+
+async def materialized_from(connection: AsyncConnection, places: Collection[str]) -> Sequence[Row[Any]]:
+    """Return the materialized views that are known to read some tables, each after those that it reads."""
+    found = (await connection.execute(_MATERIALIZED)).all()
+    if not found or not found[0].may_follow:
+        return []
+    return (await connection.execute(_DEPENDENT, {"names": json.dumps(spellings(places))})).all()
 
 
 async def materialized_over(connection: AsyncConnection, places: Collection[str]) -> list[str]:

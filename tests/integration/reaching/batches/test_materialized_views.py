@@ -1,8 +1,9 @@
-"""A materialized view has rows of its own, which neither a rebuild nor an erasure reaches."""
+"""A materialized view has rows of its own, which an erasure must reach too."""
 
 import pytest
 
 from calliope.domain import Projection, SqlView
+from calliope.inspection import remains_of
 from tests.integration.reaching.parts import DRIVERS
 from tests.integration.reaching.places import sql
 from tests.unit.personal.people import ADA, Registered, opened
@@ -22,9 +23,10 @@ OUTSIDE = [
     "CREATE MATERIALIZED VIEW aged AS SELECT * FROM former WITH NO DATA",
     "CREATE MATERIALIZED VIEW exported AS SELECT query_to_xml('TABLE public.person', true, true, '')",
     "CREATE MATERIALIZED VIEW through AS SELECT * FROM near",
+    "CREATE MATERIALIZED VIEW further AS SELECT * FROM through",
     "CREATE MATERIALIZED VIEW unrelated AS SELECT lower(version())",
 ]
-NAMED = """views ['"Mailing"', 'far', 'aged', 'exported', 'through']"""
+NAMED = """views ['far', 'exported']"""
 
 
 @pytest.fixture
@@ -58,11 +60,25 @@ async def test_a_rebuild_does_not_wait_for_their_readers(people, caplog):
     assert not caplog.text
 
 
-async def test_an_erasure_names_them(journal, people, caplog):
+async def test_an_erasure_refreshes_them_and_names_those_that_it_cannot_follow(journal, people, caplog):
     await journal.forget("ada")
     await people.catch_up()
-    assert (ADA,) not in await people.target.fetch("SELECT email FROM person")
+    for relation in ("person", '"Mailing"', "through", "further"):
+        assert await people.target.fetch(f"SELECT email FROM {relation}") == [("",)]
+    assert not await remains_of(journal, "ada")
     assert [f"{NAMED} may keep data" in each.message for each in caplog.records] == [True]
+
+
+async def test_an_erasure_is_incomplete_while_a_reader_keeps_one_from_being_refreshed(journal, people):
+    await journal.forget("ada")
+    async with people.target._connections.writing().connect() as connection:
+        await connection.execution_options(isolation_level="READ COMMITTED")
+        await connection.exec_driver_sql("SELECT * FROM further")
+        await connection.exec_driver_sql("SHOW search_path")  # drops the snapshot, which would hold up the vacuum
+        await people.catch_up()
+        assert "cannot refresh the materialized view further" in str(await remains_of(journal, "ada"))
+    await people.catch_up()
+    assert not await remains_of(journal, "ada")
 
 
 async def test_a_role_that_cannot_follow_them_names_all(people, pair, caplog):
@@ -72,4 +88,4 @@ async def test_a_role_that_cannot_follow_them_names_all(people, pair, caplog):
         await people.target.erase_deleted()
     finally:
         sql(url, "GRANT SELECT ON pg_rewrite TO PUBLIC")
-    assert "'through', 'unrelated'] may keep data" in caplog.text
+    assert "'further', 'unrelated'] may keep data" in caplog.text

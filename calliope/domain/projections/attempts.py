@@ -15,9 +15,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 
+from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.projections.selection import Record
 
 _position_of = attrgetter("position")
+
+
+class RefusedEventError(ProjectionError):
+    """The view would be wrong with an event. Another attempt cannot help, and the text has no data of the event."""
 
 
 @dataclass(frozen=True)

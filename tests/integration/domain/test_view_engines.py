@@ -76,11 +76,12 @@ async def test_a_handler_that_reads_on_a_single_connection_commits_nothing(club,
 @on_sqlite
 async def test_a_view_and_its_rebuild_encode_json_like_the_engine(club):
     options = {"json_serializer": partial(json.dumps, default=str), "json_deserializer": str}
-    async with SqlView(create_engine(f"sqlite:///{club.database}", **options), SALE) as view:
-        projection = await stepping(club, view, lambda rows: rows.write(insert(SALE), details=date(2020, 1, 2)))
+    sale = Table("sale", MetaData(), Column("details", JSON))
+    async with SqlView(create_engine(f"sqlite:///{club.database}", **options), sale) as view:
+        projection = await stepping(club, view, lambda rows: rows.write(insert(sale), details=date(2020, 1, 2)))
         for work in (projection.catch_up, projection.rebuild):
             await work()
-            assert await view.fetch(select(SALE.c.details)) == [('"2020-01-02"',)]
+            assert await view.fetch(select(sale.c.details)) == [('"2020-01-02"',)]
 
 
 @on_postgres

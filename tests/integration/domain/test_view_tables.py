@@ -1,6 +1,6 @@
 """A view loses no rows through foreign keys, dropped tables or errors that a handler catches."""
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -95,10 +95,20 @@ async def test_the_database_cascades_a_deletion_between_classes(club, caplog):
 
 @on_sqlite
 @pytest.mark.parametrize("definitions", [(NUMBERS, NOTES), (Person,)], ids=["sql", "open"])
-async def test_a_cascade_that_sqlite_ignores_is_reported_once(club, caplog, definitions):
-    async with club.view(*definitions) as view:
-        await (await stepping(club, view, adding())).rebuild()
-    assert caplog.text.count("SQLite ignores ON DELETE") == 1
+async def test_a_cascade_that_sqlite_would_ignore_is_refused(club, definitions):
+    with pytest.raises(ValueError, match="SQLite would ignore ON DELETE CASCADE"):
+        async with club.view(*definitions):
+            pass
+
+
+@on_sqlite
+async def test_a_view_can_be_rebuilt_without_its_cascade(club):
+    without = NOTES.replace("ON DELETE CASCADE", "ON DELETE RESTRICT /* not ON DELETE CASCADE */")
+    async with club.view(NUMBERS) as view, transaction(view._connections.writing()) as connection:
+        await connection.execute(text(NOTES))
+    async with club.view(NUMBERS, without) as view:
+        await (await stepping(club, view, adding(1))).rebuild()
+        assert await view.fetch("SELECT on_delete FROM pragma_foreign_key_list('note')") == [("RESTRICT",)]
 
 
 @on_postgres
@@ -228,12 +238,18 @@ async def test_an_error_of_an_earlier_event_parks_that_event_although_a_handler_
 
 
 @on_sqlite
-@pytest.mark.parametrize(("own", "is_reported"), [((1,), False), ((1, 9), True)])
-async def test_a_handler_may_catch_the_error_of_its_own_write(club, caplog, own, is_reported):
+async def test_a_handler_may_catch_the_error_of_its_last_write(club):
     async with club.view(NUMBERS) as view:
-        await run(club, view, adding(1), adding(2), catching(*own), catching(3), adding(4))
+        await run(club, view, adding(1), adding(2), catching(1), catching(3), adding(4))
         assert await numbers(view) == [1, 2, 3, 4]
-    assert ("were not run" in caplog.text) == is_reported
+
+
+@on_sqlite
+async def test_a_handler_that_catches_the_error_of_a_write_before_others_fails(club):
+    async with club.view(NUMBERS) as view:
+        with pytest.raises(ProjectionParkedError, match=r"position 3.*were not run"):
+            await run(club, view, adding(1), adding(2), catching(1, 9), catching(3))
+        assert await numbers(view) == [1, 2]
 
 
 async def test_writes_of_one_statement_may_have_different_values(club):
@@ -273,7 +289,7 @@ async def test_a_listener_that_would_create_something_is_logged(club, is_for_all
 
 @pytest.mark.parametrize("is_filled", [True, False])
 @pytest.mark.parametrize("name", ["orders", "renamed"])
-async def test_rows_without_an_offset_are_logged_and_a_rebuild_repairs_them(club, name, is_filled, caplog):
+async def test_rows_without_an_offset_are_refused_and_a_rebuild_repairs_them(club, name, is_filled):
     async def count(rows):
         rows.write("INSERT INTO number SELECT count(*) FROM number")
 
@@ -285,14 +301,45 @@ async def test_rows_without_an_offset_are_logged_and_a_rebuild_repairs_them(club
     async with club.view(NUMBERS) as view:
         projection = Projection(name, club.journal, view)
         projection.on(Step)(lambda _, rows: count(rows))
-        await projection.catch_up()
+        refusal = pytest.raises(ProjectionError, match=r"has no offset, but its tables \['number'\] have rows")
+        for _ in range(2):
+            with refusal if is_filled else nullcontext():
+                await projection.catch_up()
+        assert await numbers(view) == [0]
         await projection.rebuild()
-        assert await view.fetch("SELECT n FROM number") == [(0,)]
-    assert caplog.text.count("has no offset, but its tables ['number'] have rows") == is_filled
+        await projection.catch_up()
+        assert await numbers(view) == [0]
 
 
-async def test_rows_that_the_definitions_have_just_inserted_are_not_logged(club, caplog):
-    async with club.view(NUMBERS, "INSERT INTO number VALUES (7) ON CONFLICT DO NOTHING") as view:
+async def test_a_projection_that_starts_later_may_find_rows_only_at_its_first_start(club):
+    async with club.view(NUMBERS) as view, transaction(view._connections.writing()) as connection:
+        await connection.execute(text(ADD), {"n": 1})
+    await club.journal.event_stream("steps", Step).persist([Step(0), Step(1)])
+    async with club.view(NUMBERS) as view:
+        await run(club, view, adding(1), adding(2), after=1)
+        assert await numbers(view) == [1, 2]
+        async with transaction(view._connections.writing()) as connection:
+            await connection.execute(text("DELETE FROM calliope_projection"))
+    async with club.view(NUMBERS) as view:
+        with pytest.raises(ProjectionError, match="has no offset"):
+            await run(club, view, adding(1), adding(2), after=1)
+
+
+@on_sqlite
+async def test_a_trigger_that_inserts_does_not_excuse_rows_without_an_offset(club):
+    trigger = "CREATE TRIGGER IF NOT EXISTS next AFTER DELETE ON number BEGIN INSERT INTO number VALUES (0); END"
+    async with club.view(NUMBERS, trigger) as view, transaction(view._connections.writing()) as connection:
+        await connection.execute(text(ADD), {"n": 1})
+    async with club.view(NUMBERS, trigger) as view:
+        with pytest.raises(ProjectionError, match="has no offset"):
+            await run(club, view, adding(2))
+
+
+async def test_rows_that_the_definitions_insert_are_accepted(club, caplog):
+    definitions = NUMBERS, "INSERT INTO number VALUES (7) ON CONFLICT DO NOTHING"
+    async with club.view(*definitions):  # as by a web server that starts before the worker
+        pass
+    async with club.view(*definitions) as view:
         projection = await stepping(club, view, lambda _: None)
         await projection.catch_up()
         await projection.rebuild()
@@ -301,12 +348,12 @@ async def test_rows_that_the_definitions_have_just_inserted_are_not_logged(club,
 
 @on_postgres
 @pytest.mark.parametrize("definitions", [[], [NOTES.replace(" REFERENCES number ON DELETE CASCADE", "")]])
-async def test_a_table_that_the_view_fills_but_does_not_define_is_logged(club, definitions, caplog):
+async def test_a_table_that_the_view_fills_but_does_not_define_is_not_filled_twice(club, definitions):
     async with club.database.begin() as connection:
         await connection.execute(text("CREATE TABLE number (n INTEGER)"))
     async with club.view(*definitions) if definitions else SqlView(club.database) as view:
         projection = await stepping(club, view, lambda rows: rows.write(ADD, n=1), batch=1)
         await projection.catch_up()
-        assert "not among the definitions" not in caplog.text
-        await projection.rebuild()
-    assert caplog.text.count(".number', which is not among the definitions") == len(caplog.records) == 1
+        with pytest.raises(ProjectionParkedError, match="number', which is not among the definitions"):
+            await projection.rebuild()
+        assert await numbers(view) == [1]

@@ -12,6 +12,7 @@ from calliope.domain import (
     Projection,
     ProjectionError,
     ProjectionOutdatedError,
+    ProjectionParkedError,
     Repository,
     Transaction,
 )
@@ -193,7 +194,8 @@ async def test_a_program_can_say_that_its_target_has_no_forgotten_data(tmp_path,
 
 async def parcels(journal, way="stream", **settings):
     """Return a projection of moves. Its handler looks up the customer's address."""
-    customers = Repository(journal, Decider("", lambda event, _: event, lambda _, event: event.email), Registered)
+    decider = Decider("", lambda event, _: event, lambda _, event: event.email)
+    customers = Repository(journal, decider, Registered)
     await customers.execute("ada", Registered("ada", ADA))
     await journal.event_stream("moves", Moved).persist([Moved("ada", "GB"), Moved("ada", "IT")])
     projection = Projection("parcels", journal, InMemory[list[str]](list), **settings)
@@ -204,18 +206,29 @@ async def parcels(journal, way="stream", **settings):
             view.append((await journal.event_stream("ada", Registered).query().run_first()).email)
         elif way == "aggregate":
             view.append((await customers.load("ada")).state)
+        elif way == "command":  # a new repository must decrypt the events
+            await Repository(journal, decider, Registered).execute("ada", Registered("ada", ADA))
+        elif way == "forget":
+            await journal.forget("ada")
+            await remains_of(journal, "ada")
 
     return projection
 
 
-@pytest.mark.parametrize(
-    ("way", "keeps", "warnings"), [("stream", True, 1), ("aggregate", True, 1), ("no", True, 0), ("stream", False, 0)]
-)
-async def test_a_handler_that_looks_up_personal_data_is_logged(tmp_path, way, keeps, warnings, caplog):
+@pytest.mark.parametrize("way", ["stream", "aggregate"])
+async def test_a_handler_that_looks_up_personal_data_parks_its_event_after_one_call(tmp_path, way):
+    async with opened(tmp_path) as journal:
+        projection = await parcels(journal, way)
+        with pytest.raises(ProjectionParkedError, match=r"`on_forgotten`.*keeps_personal_data=False"):
+            await projection.catch_up()
+        assert len(projection.target.view) == 1
+
+
+@pytest.mark.parametrize(("way", "keeps"), [("no", True), ("command", True), ("forget", True), ("stream", False)])
+async def test_a_handler_that_keeps_no_personal_data_goes_on(tmp_path, way, keeps, caplog):
     async with opened(tmp_path) as journal:
         await (await parcels(journal, way, keeps_personal_data=keeps)).catch_up()
-        await journal.event_stream("ada", Registered).query().run_first()
-    assert caplog.text.count("reads personal data that its events do not have") == warnings
+    assert not caplog.text
 
 
 @pytest.mark.slow

@@ -28,8 +28,12 @@ _ALTERED = text("SELECT relation::bigint FROM pg_locks WHERE pid = pg_backend_pi
 _IN_USE = "has changed the table {!r} that is in use. Name it without a schema, and leave the search path as it is"
 _READS_IN_USE = "has read or altered the table {!r} that is in use, in place of its own. Name it without a schema"
 _OUTSIDE = (
-    "has changed or locked the table {!r}, which is not among the definitions of its SqlView. That table keeps its"
+    "has altered or locked the table {!r}, which is not among the definitions of its SqlView. That table keeps its"
     " rows, also those of forgotten people, and gets all events again. If the view alone fills it, pass its definition"
+)
+_CHANGES_OUTSIDE = (
+    "has changed the table {!r}, which is not among the definitions of its SqlView. That table would get all events"
+    " again, and keep the rows of forgotten people. Pass its definition, or change it in another projection"
 )
 _UNCHECKED = "cannot check that its handlers leave the tables in use alone, because its role may not read pg_locks"
 
@@ -70,19 +74,23 @@ class Fence:
 
     def __call__(self, connection: Connection) -> str:
         """Return why the open transaction must not be committed, or an empty text."""
-        doubts = set[str]()
+        doubts, outside = set[str](), ""
         if connection.scalar(_MAY_SEE_LOCKS):
             connection.exec_driver_sql("SET CONSTRAINTS ALL IMMEDIATE")  # so deferred triggers run before the check
             for schema, table, is_altered, is_changed in connection.execute(_LOCKED_TABLES, {"beside": self.beside}):
                 is_in_use = table in self.tables and schema_beside(schema, self.name) == self.beside
                 if is_in_use and is_changed:
                     return f"the rebuild {_IN_USE.format(table)}"
-                if is_in_use or is_changed or is_altered:
+                if is_changed:
+                    outside = _CHANGES_OUTSIDE.format(f"{schema}.{table}")
+                if is_in_use or is_altered:
                     doubts.add((_READS_IN_USE if is_in_use else _OUTSIDE).format(f"{schema}.{table}"))
         else:
             doubts.add(_UNCHECKED)
-        if doubts and self.is_strict:
-            return f"the scratch copy was rolled back, because it {min(doubts)}"
+        if (outside or doubts) and self.is_strict:
+            return f"the scratch copy was rolled back, because it {outside or min(doubts)}"
+        if outside:
+            return f"the rebuild {outside}"
         for doubt in sorted(doubts - self._warned):
             _logger.warning("the rebuild of projection %r %s", self.name, doubt)
         self._warned |= doubts

@@ -6,7 +6,7 @@ queries that `SqlView`, or if its SQL names one of the tables after `FROM`, `JOI
 
 import re
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import lru_cache
 
 from sqlalchemy.ext.asyncio import AsyncConnection
@@ -35,28 +35,30 @@ class Sources:
         self._known_until = 0.0
 
     @asynccontextmanager
-    async def noting_batch(self, own: Collection[str]) -> AsyncIterator[set[str]]:
-        """Provide a set for the statements of a batch. Afterwards note the tables of other views that they read."""
+    async def noting_failed_batch(self, own: Collection[str]) -> AsyncIterator[set[str]]:
+        """Provide a set for the statements of a batch. If it fails, note the other views that they read."""
         statements = set[str]()
         try:
             yield statements
         except Exception:
             with suppress(Exception):  # the caller needs the batch's own error
-                await self._note_statements(statements, own)  # that error may quote what the batch has read
+                await self.note_statements(statements, own)  # that error may quote what the batch has read
             raise
-        await self._note_statements(statements, own)
 
-    async def _note_statements(self, statements: Collection[str], own: Collection[str]) -> None:
-        await self.note(set[str]().union(*map(_read_by, statements)) - _bare(own))
+    async def note_statements(
+        self, statements: Collection[str], own: Collection[str], connection: AsyncConnection | None = None
+    ) -> None:
+        """Note the tables of other views that statements read."""
+        await self.note(set[str]().union(*map(_read_by, statements)) - _bare(own), connection)
 
-    async def note(self, tables: Collection[str]) -> None:
+    async def note(self, tables: Collection[str], connection: AsyncConnection | None = None) -> None:
         """Tell the projection of a running handler which views with personal data have these tables."""
         if not tables or not IN_VIEWS.are_watched:
             return
         if monotonic() > self._known_until:
             try:
-                async with self._connecting() as connection:
-                    entries = await other_entries(connection, "")
+                async with self._connecting() if connection is None else nullcontext(connection) as reading:
+                    entries = await other_entries(reading, "")
             finally:  # only now, or a concurrent handler would trust a list that is still empty
                 self._known_until = monotonic() + TRUSTED_SECONDS
             self._personal = {name: _bare(each.owned or ()) for name, each in entries.items() if each.view_id}

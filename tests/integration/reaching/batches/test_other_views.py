@@ -1,6 +1,6 @@
 """A handler reads another view that has personal data. No erasure is sure to reach what it copies."""
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from unittest.mock import patch
 
 import anyio
@@ -8,7 +8,7 @@ import pytest
 from sqlalchemy import column, insert, select, table
 
 from calliope import Journal
-from calliope.domain import InMemory, Projection, SqlView
+from calliope.domain import InMemory, Projection, ProjectionParkedError, SqlView
 from calliope.domain.views.batch import sources
 from tests.unit.personal.people import ADA, Moved, Registered, opened
 
@@ -51,6 +51,11 @@ async def people(journal, database):
         yield people
 
 
+def refused(is_refused=True):
+    refusal = "keeps_personal_data=False. The data come from the view of projection 'people'"
+    return pytest.raises(ProjectionParkedError, match=refusal) if is_refused else nullcontext()
+
+
 async def parcels(journal, database, handler, step=Projection.catch_up, **options):
     async with SqlView(database, PARCEL) as view:
         projection = Projection("parcels", journal, view, **options)
@@ -61,7 +66,7 @@ async def parcels(journal, database, handler, step=Projection.catch_up, **option
 
 
 @pytest.mark.parametrize(
-    ("statement", "warnings"),
+    ("statement", "is_refused"),
     [
         ("INSERT INTO parcel SELECT email FROM person", 1),
         (insert(table("parcel", column("label"))).from_select(["label"], select(table("person", column("id")))), 1),
@@ -69,9 +74,12 @@ async def parcels(journal, database, handler, step=Projection.catch_up, **option
         ("INSERT INTO parcel VALUES ('execute'), ('a note from person 17')", 0),
     ],
 )
-async def test_a_statement_that_reads_its_table_warns_once(journal, database, people, statement, warnings, caplog):
-    await parcels(journal, database, lambda record, rows: rows.write(statement))
-    assert [WARNING in each.message for each in caplog.get_records("setup") + caplog.records] == [True] * warnings
+async def test_a_statement_that_reads_its_table_is_refused(journal, database, people, statement, is_refused, caplog):
+    with refused(is_refused):
+        await parcels(journal, database, lambda record, rows: rows.write(statement))
+    async with SqlView(database, PARCEL) as view:
+        assert bool(await view.fetch("SELECT * FROM parcel")) != is_refused
+    assert WARNING not in caplog.text
 
 
 @pytest.mark.parametrize(("keeps", "warnings"), [(True, 1), (False, 0)])
@@ -84,7 +92,7 @@ async def test_a_query_warns_in_spite_of_a_handler_for_erasures(journal, databas
 
 
 @pytest.mark.parametrize("way", ["fetch", "reading"])
-async def test_any_target_warns_if_its_handler_queries_the_view(journal, people, way, caplog):
+async def test_any_target_refuses_if_its_handler_queries_the_view(journal, people, way, caplog):
     await people.fetch("SELECT email FROM person")
     assert not caplog.text
     projection = Projection("labels", journal, InMemory[list[str]](list))
@@ -97,8 +105,8 @@ async def test_any_target_warns_if_its_handler_queries_the_view(journal, people,
             async with people.reading() as connection:
                 labels += await connection.exec_driver_sql("SELECT email FROM person")
 
-    await projection.catch_up()
-    assert (len(projection.target.view), caplog.text.count(WARNING)) == (2, 1)
+    with refused():
+        await projection.catch_up()
 
 
 @pytest.mark.parametrize(
@@ -113,12 +121,12 @@ def test_the_tables_of_a_statement(sql, tables):
     assert sources._read_by(sql) == set(tables.split())
 
 
-async def test_a_rebuild_warns_too(journal, database, people, caplog):
+async def test_a_rebuild_is_refused_too(journal, database, people):
     async def moved(record, rows):
         await (people if people.path else rows).fetch("SELECT email FROM person")  # SQLite rebuilds in another file
 
-    await parcels(journal, database, moved, Projection.rebuild if people.can_rebuild else Projection.catch_up)
-    assert caplog.text.count(WARNING) == 1
+    with refused():
+        await parcels(journal, database, moved, Projection.rebuild if people.can_rebuild else Projection.catch_up)
 
 
 def writing(statement):
@@ -149,20 +157,20 @@ async def test_a_worker_without_keys_looks_for_new_views_only_now_and_then(
     assert caplog.text.count(WARNING) == warnings
 
 
-@pytest.mark.parametrize(("kind", "warnings"), [(Registered, 1), (Moved, 0)])
-async def test_a_read_of_a_view_in_memory_counts(journal, tmp_path, kind, warnings, caplog):
+@pytest.mark.parametrize(("kind", "is_refused"), [(Registered, 1), (Moved, 0)])
+async def test_a_read_of_a_view_in_memory_counts(journal, tmp_path, kind, is_refused, caplog):
     source = Projection("people", journal, people := InMemory(list))
     source.on(kind)(lambda record, view: view.append(len(people.view)))
     await source.catch_up()
     await source.rebuild()
     assert people.view
     assert not caplog.text
-    await parcels(journal, tmp_path / "parcels.db", lambda record, rows: rows.write(f"SELECT {len(people.view)}"))
-    assert caplog.text.count(WARNING) == warnings
+    with refused(is_refused):
+        await parcels(journal, tmp_path / "parcels.db", lambda record, rows: rows.write(f"SELECT {len(people.view)}"))
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
-async def test_a_block_that_ends_early_counts(journal, people, is_cancelled, caplog):
+async def test_a_block_that_ends_early_counts(journal, people, is_cancelled):
     projection = Projection("labels", journal, InMemory(list))
 
     @projection.on(Moved)
@@ -175,8 +183,8 @@ async def test_a_block_that_ends_early_counts(journal, people, is_cancelled, cap
                 scope.cancel()
                 await anyio.sleep_forever()
 
-    await projection.catch_up()
-    assert caplog.text.count(WARNING) == 1
+    with refused():
+        await projection.catch_up()
 
 
 def test_the_view_in_memory_behaves_like_an_attribute():

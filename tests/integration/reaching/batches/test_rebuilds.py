@@ -124,26 +124,15 @@ async def test_a_rebuild_with_locks_that_change_nothing_in_use_goes_through(jour
     def add(record, rows):
         rows.add(Sale(n=record.data.number))
 
-    def remove(record, rows):
-        rows.write("DELETE FROM shop WHERE n = 7")
-        insert(record, rows)
-
     await order(journal, [1])
     async with SqlView(view._connections.writing(), Sale) as of_objects:
         async with view._connections.writing().begin() as connection:
-            for statement in (
-                "CREATE FUNCTION sales() RETURNS bigint BEGIN ATOMIC SELECT count(*) FROM sale; END",
-                "CREATE TABLE shop (n INTEGER PRIMARY KEY)",
-                "INSERT INTO shop VALUES (7)",
-                "ALTER TABLE once ADD FOREIGN KEY (n) REFERENCES shop ON DELETE CASCADE",
-            ):
-                await connection.execute(text(statement))
+            function = "CREATE FUNCTION sales() RETURNS bigint BEGIN ATOMIC SELECT count(*) FROM sale; END"
+            await connection.execute(text(function))
         projection = Projection("objects", journal, of_objects)
         projection.on(Placed)(add)
         await projection.rebuild()
     assert not caplog.text
-    await sales(journal, view, remove).rebuild()
-    assert await numbers(view) == [1]
 
 
 @pytest.mark.parametrize("view", DRIVERS, indirect=True)

@@ -2,6 +2,8 @@
 
 import gzip
 import json
+from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 
 import anyio
@@ -9,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from calliope import Journal
-from calliope.domain import AtLeastOnce, JournalOffsets, ProjectionOrderError, ProjectionState
+from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, ProjectionOrderError, ProjectionState
 from calliope.domain.projections.reports import Disorder
 from calliope.inspection.followers import followers_of
 from replication.commands.lag import show_lag
@@ -49,7 +51,7 @@ async def test_a_failed_rebuild_shows_until_one_succeeds(journal: Journal) -> No
 @pytest.mark.anyio
 async def test_a_view_that_awaits_its_rebuild_says_so_without_a_worker(journal: Journal) -> None:
     listing, _ = Listing(journal, replays=False), await conflict(journal)
-    await Listing(journal, NotRebuilt(listing.target), replays=False).projection.catch_up()
+    await Listing(journal, NotRebuilt(listing.target), replays=False, depends_on_order=False).projection.catch_up()
     status = await listing.projection.status()
     assert (status.state, status.disorder) == (ProjectionState.STOPPED, "the view awaits its rebuild")
     await listing.projection.catch_up()
@@ -57,16 +59,20 @@ async def test_a_view_that_awaits_its_rebuild_says_so_without_a_worker(journal: 
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("partitions", [1, 2])
-async def test_a_view_without_rebuilds_stays_reported_until_the_order_does_not_matter(
-    journal: Journal, partitions: int
+@pytest.mark.parametrize("saves_lineage", [True, False])
+async def test_a_disordered_view_without_rebuilds_raises_until_the_order_does_not_matter(
+    journal: Journal, saves_lineage: bool
 ) -> None:
     position = await conflict(journal)
+    target = NotRebuilt(InMemory(dict)) if saves_lineage else AtLeastOnce({}, JournalOffsets(journal))
+    await Listing(journal, target, replays=False, depends_on_order=False).projection.catch_up()
+    if not saves_lineage:  # the report of a worker that has only warned
+        await journal.snapshots.save_snapshot("calliope:disorder:list", int(Disorder.NO_REBUILD), sequence_number=1)
     for matters in (True, True, False):
-        target = AtLeastOnce[dict[str, list[int]]]({}, JournalOffsets(journal))
-        projection = Listing(journal, target, replays=False, partitions=partitions, depends_on_order=matters).projection
-        await projection.catch_up()
-        await projection.wait_for(position, timeout=60)
+        projection = Listing(journal, target, replays=False, depends_on_order=matters).projection
+        for call in (projection.catch_up, partial(projection.wait_for, position, timeout=60)):
+            with pytest.raises(ProjectionOrderError, match="depends_on_order=False") if matters else nullcontext():
+                await call()
         assert ("cannot be rebuilt" in (await projection.status()).disorder) == matters
         assert await reported(journal) is (Disorder.NO_REBUILD if matters else Disorder.NONE)
 

@@ -206,7 +206,7 @@ async def test_a_view_remembers_that_its_order_is_wrong(sites: Any) -> None:
     await withdraw_at_the_same_time(journals, repositories)
     targets = [InMemory[Bookings](list) for _ in journals]
     for journal, target in zip(journals, targets, strict=True):
-        await booking(journal, NotRebuilt(target)).catch_up()
+        await booking(journal, NotRebuilt(target), depends_on_order=False).catch_up()
     as_they_came = [list(target.view) for target in targets]
     for journal, target in zip(journals, targets, strict=True):
         await booking(journal, target).catch_up()
@@ -275,7 +275,7 @@ async def test_a_target_that_cannot_be_rebuilt_gets_every_event_once_in_order_of
     await withdraw_at_the_same_time(journals, repositories)
     for journal in journals:
         sent: Bookings = []
-        await booking(journal, AtLeastOnce(sent, JournalOffsets(journal))).catch_up()
+        await booking(journal, AtLeastOnce(sent, JournalOffsets(journal)), depends_on_order=False).catch_up()
         assert sorted(sent) == [*[("berlin", -1)] * 4, ("berlin", 5), *[("lisbon", -1)] * 3]
 
 

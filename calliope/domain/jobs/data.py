@@ -126,7 +126,7 @@ class DataType:
         except UnreadableEventError as error:  # its text begins with a position, which these data do not have
             reason = str(error).partition("of stream '' ")[2]
             raise ValueError(f"the job's data cannot be read as {self.name}: the stored value {reason}") from None
-        return value.value if type(value) is self._holder else value
+        return value if isinstance(value, self._classes) else value.value
 
 
 def data_type_of(value: Any) -> DataType:

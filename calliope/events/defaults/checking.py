@@ -144,19 +144,20 @@ def _examine(data: Any, value: Any, *, checks_names: bool) -> None:
     waiting = [(data, value)]
     while waiting:
         data, value = waiting.pop()
-        layout = layout_of(type(value))
+        declared: type = type(value)
+        layout = layout_of(declared)
         if layout is None:
             waiting += _elements(data, value)
         elif (stored := _by_key(layout, data)) is not None:
-            _examine_object(stored, value, checks_names=checks_names)
-            for field in nesting_fields(type(value)):
+            _examine_object(declared, stored, value, checks_names=checks_names)
+            for field in nesting_fields(declared):
                 if isinstance(part := stored.get(field.key), dict | list | tuple):
                     waiting.append((part, getattr(value, field.name, None)))
 
 
-def _examine_object(stored: dict[str, Any], value: Any, *, checks_names: bool) -> None:
-    missing, renamings = _compared(type(value), tuple(stored))
-    owner = type(value).__name__
+def _examine_object(declared: type, stored: dict[str, Any], value: Any, *, checks_names: bool) -> None:
+    missing, renamings = _compared(declared, tuple(stored))
+    owner = declared.__name__
     given = getattr(value, "__pydantic_fields_set__", ())  # also through an alias or a validator
     for key, field in renamings if checks_names else ():
         if field.name not in given and would_lose(field, stored[key], getattr(value, field.name)):

@@ -73,7 +73,7 @@ def _layout_of(declared: Any) -> Layout | None:
         return Layout(tuple(fields), "value" if getattr(declared, "__pydantic_root_model__", False) else "map")
     if issubclass(declared, msgspec.Struct):
         return _of_struct(declared)
-    if dataclasses.is_dataclass(declared):
+    if hasattr(declared, "__dataclass_fields__"):
         hints = _hints_of(declared)
         return Layout(tuple([_of_dataclass(each, hints[each.name]) for each in dataclasses.fields(declared)]))
     if hasattr(declared, "__attrs_attrs__"):

@@ -61,7 +61,8 @@ def _defined_classes() -> Iterator[type]:
     """Yield all classes of this process. A decider does not declare the classes of its commands."""
     seen, waiting = set[int](), list[type]([object])
     while waiting:
-        for each in type.__subclasses__(waiting.pop()):
+        subclasses: list[type] = type.__subclasses__(waiting.pop())
+        for each in subclasses:
             if id(each) not in seen:
                 seen.add(id(each))
                 waiting.append(each)

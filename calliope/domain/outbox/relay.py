@@ -38,6 +38,7 @@ from calliope.journal import Journal
 from calliope.limits import POSITION_MAX
 from calliope.runtime.setbacks import SetbackError
 from calliope.stores.postgres.client.lent import is_instance
+from calliope.streams.repetitions import ClassOf
 
 POLL_SECONDS = 0.25
 """The longest pause between two looks at an empty outbox, by default."""
@@ -65,6 +66,7 @@ class Relay:
         poll_seconds: float,
         stop_seconds: float,
         clock: Clock,
+        class_of: ClassOf,
         *,
         strict_order: bool = True,
     ) -> None:
@@ -80,6 +82,7 @@ class Relay:
         self._poll_seconds = max(poll_seconds, FIRST_PAUSE_SECONDS)
         self._stop_seconds = stop_seconds
         self._clock = clock
+        self._class_of = class_of
 
     def running(self) -> AbstractAsyncContextManager[None]:
         """Run during an `async with` block. An error ends the block and is raised in its place.
@@ -184,7 +187,7 @@ class Relay:
         if await table.is_idle():
             return 0
         await heed_restored_table(table, self._journal, outbox_id)
-        storing = await Storing.before_reading(self._journal, table, turn)
+        storing = await Storing.before_reading(self._journal, table, turn, self._class_of)
         rows = await table.batch(through)
         if not rows:
             return 0

@@ -52,7 +52,7 @@ def _is_suspicious(state: Any) -> bool:
     """Return whether a state has a time with a zone, or an attribute that is no field."""
     level = [state]
     while level:  # a class at a time: a loop over single objects takes several times as long
-        inner, classes = list[Any](), set(map(type, level))
+        inner, classes = list[Any](), set[Any](map(type, level))
         for each in classes - _FLAT:
             values = level if len(classes) == 1 else [value for value in level if type(value) is each]
             if issubclass(each, datetime):

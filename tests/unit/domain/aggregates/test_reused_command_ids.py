@@ -1,7 +1,9 @@
 """A command id that belongs to a command of another class is refused. A true repetition is still recognised."""
 
+import json
 from dataclasses import dataclass, make_dataclass
 from functools import partial
+from pathlib import Path
 
 import anyio
 import pytest
@@ -11,6 +13,8 @@ from calliope.domain import Decider, Decisions, Rejection, Repository
 from calliope.domain.aggregates import instruction
 
 pytestmark = pytest.mark.anyio
+
+SAMPLE = Path(__file__).parents[3] / "data" / "stored" / "command-classes-1.json"
 
 
 @dataclass
@@ -126,3 +130,9 @@ async def test_of_concurrent_commands_only_the_one_with_a_reused_id_is_refused(m
         for number in range(10):
             tasks.start_soon(press, str(number))
     assert (refused, (await doors.load("door")).version) == (["5"], 10)
+
+
+def test_the_stored_id_of_an_execution_names_its_class():
+    metadata = json.loads(SAMPLE.read_text())
+    assert instruction.Instruction.of("door", KickDoor, "17", None, None, None).repeats(metadata)
+    assert not instruction.Instruction.of("door", PressSwitch, "17", None, None, None).repeats(metadata)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from calliope import event
+from calliope import UntypedEvent, event
 from calliope.domain import Outbox, OutboxError
 
 pytestmark = pytest.mark.anyio
@@ -43,3 +43,10 @@ async def test_a_row_with_the_id_of_another_class_is_parked(journal, tmp_path, i
         await relay.catch_up()
     assert len(await relay.parked()) == 1
     assert await journal.event_stream("order", TableBooked | BillPaid).query().run_collect() == [TableBooked()]
+
+
+async def test_a_row_may_repeat_an_event_that_has_the_former_name_of_its_class(journal, tmp_path):
+    await journal.event_stream("order", UntypedEvent).persist(UntypedEvent("BillSettled", {}), event_id="17")
+    add(path := tmp_path / "shop.db", BillPaid())
+    await OUTBOX.relay(journal, path).catch_up()
+    assert await journal.event_stream("order", BillPaid).version() == 1

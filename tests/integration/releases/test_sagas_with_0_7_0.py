@@ -4,64 +4,23 @@ The test follows the upgrade page: any mix of workers runs until the time in `un
 """
 
 import asyncio
-import os
-import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from subprocess import PIPE, Popen
 
 import pytest
 
 from calliope import Journal
 from tests.helpers.postgres import new_schema, url_of_schema
-from tests.helpers.waiting import eventually
-from tests.integration.releases import saga_worker
+from tests.integration.releases.saga_deployment import STEPS, Deployment
 from tests.integration.releases.saga_worker import Ordered, Step
 
 pytestmark = [pytest.mark.soak, pytest.mark.releases("0.7.0", in_ci=["0.7.0"])]
 
-STEPS = ("reserve", "charge", "book")
 SWITCH = datetime.now(UTC) + timedelta(days=1)
 """The time in `unique_ids`. The test reaches it by moving the clock that stamps the orders."""
-
-
-class Deployment:
-    """The workers of one journal."""
-
-    def __init__(self, url: str, folder: Path, processes: ExitStack) -> None:
-        self.url = url
-        self.workers: list[Popen[str]] = []
-        self.hold = folder / "calls.hold"
-        self._calls = folder / "calls"
-        self._calls.touch()
-        self._processes = processes
-
-    def start(self, release: Path, *time: str) -> None:
-        command = [sys.executable, "-P", saga_worker.__file__, self.url, self._calls, *time]
-        environment = os.environ | {"PYTHONPATH": str(release), "PYTHONDONTWRITEBYTECODE": ""}
-        worker = self._processes.enter_context(Popen(command, env=environment, stdout=PIPE, text=True))
-        self._processes.callback(worker.kill)
-        assert worker.stdout.readline() == f"{release}\n"
-        self.workers.append(worker)
-
-    def kill_oldest(self) -> None:
-        worker = self.workers.pop(0)
-        worker.kill()
-        assert worker.wait() == -9
-
-    def calls(self) -> Counter[str]:
-        return Counter(self._calls.read_text().splitlines())
-
-    async def wait_for(self, numbers: range, *steps: str) -> None:
-        expected = {f"{step} {number}" for step in steps for number in numbers}
-
-        def check() -> None:
-            assert self.calls().keys() >= expected
-
-        await asyncio.to_thread(eventually, check)
 
 
 @pytest.fixture

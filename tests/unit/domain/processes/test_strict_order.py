@@ -16,6 +16,7 @@ from tests.unit.domain.processes.payments import (
     PaymentMissed,
     Refused,
     Ship,
+    correlate,
     payment,
     react,
     rest,
@@ -155,4 +156,56 @@ async def test_the_stored_sample_is_read(world):
         await rest()
         assert await received(world) == ()
         await decide(world)
+    assert await received(world) == ("Confirmed", "Paid")
+
+
+def not_correlating(world, broken, failing=()):
+    def fussy(record):
+        if record.data in broken:
+            raise KeyError("order_id")
+        return correlate(record)
+
+    return world.manager(replace(failing_at(failing), correlate=fussy))
+
+
+@pytest.mark.parametrize(("decision", "command"), [(ParkedEvents.retry, Ship), (ParkedEvents.skip, Cancel)])
+async def test_an_event_without_a_process_holds_all_deadlines_and_each_run_says_so(world, caplog, decision, command):
+    async with not_correlating(world, [Paid("17")]).running():
+        await world.happens(Confirmed("18"))
+        await pay_in_time(world)
+        await world.happens(Paid("19"))
+    (parked,) = await ParkedEvents(world.journal).all()
+    said = f"all deadlines wait for the event that is parked at position {parked.position},"
+    assert caplog.text.count(said) == 1
+    async with world.manager().running():
+        await rest()
+        assert (world.desk.commands, caplog.text.count(said)) == ([Ship("19")], 2)
+        await decide(world, decision)
+    assert sorted(world.desk.commands, key=lambda each: each.order_id) == [command("17"), Cancel("18"), Ship("19")]
+
+
+async def test_an_unreadable_event_holds_deadlines(world):
+    async with world.manager().running():
+        await world.happens(Confirmed("17"))
+        await world.journal.event_stream("newer", UntypedEvent).persist(UntypedEvent("Paid", {"order": "17"}, 2))
+        await pass_deadline(world)
+        assert world.desk.commands == []
+        await decide(world, ParkedEvents.skip)
+    assert world.desk.commands == [Cancel("17")]
+
+
+async def test_a_retried_event_without_a_process_does_not_overtake_a_parked_one_of_its_process(world):
+    async with not_correlating(world, [Paid("17")], [Confirmed("17")]).running():
+        await world.happens(Confirmed("17"))
+        await world.happens(Paid("17"))
+    parked = ParkedEvents(world.journal)
+    first, second = await parked.all()
+    async with world.manager().running():
+        await parked.retry(second)
+        await rest()
+        assert await received(world) == ()
+        assert f"at position {first.position} still waits" in (await parked.all())[1].error
+        await parked.retry(first)
+        await parked.retry(second)
+        await rest()
     assert await received(world) == ("Confirmed", "Paid")

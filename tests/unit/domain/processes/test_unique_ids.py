@@ -1,7 +1,9 @@
 """Events that share an id get commands of their own by default. A follower that has used other ids does not start."""
 
+import json
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 from uuid import NAMESPACE_URL, uuid5
 
@@ -9,10 +11,16 @@ import pytest
 
 from calliope import Journal, RecordedEvent
 from calliope.copying import copy_journal
-from calliope.domain import ParkedEvents, Process, ProcessManager, Receptor, Send
+from calliope.domain import CommandIdsError, ParkedEvents, Process, ProcessManager, Receptor, Send
+from calliope.domain.reacting.following import Checkpoint, save_checkpoint
+from calliope.domain.reacting.workers import Worker
+from calliope.stores.protocol import StoredSnapshot
+from calliope.stores.record import StoredType
 from tests.unit.domain.processes.billing import Bill, Ordered, rest
 
 pytestmark = pytest.mark.anyio
+
+SAMPLE = Path(__file__).parents[3] / "data/stored/command-ids-1.json"
 
 KINDS = pytest.mark.parametrize("kind", ["receptor", "process"])
 SHARED_IDS = pytest.mark.parametrize("event_id", ["run-1", "0123456789abcdef-7"], ids=["chosen", "of another event"])
@@ -148,3 +156,80 @@ async def test_a_renumbered_copy_repeats_no_reaction_and_no_command(journal, kin
 async def test_a_wrong_argument_is_refused(journal, kind, value, error, text):
     with pytest.raises(error, match=f"unique_ids must .*{text}"):
         Gateway().follower(kind, journal, unique_ids=value)
+
+
+async def run_as_0_12_0(gateway: Gateway, kind: str, journal: Journal, **options: Any) -> None:
+    """Leave what that release leaves: a checkpoint, and no note of the ids."""
+    await gateway.catch_up(kind, journal, unique_ids=False, **options)
+    await journal.snapshots.delete_snapshots(f"calliope:command-ids:{kind}%3Abilling")
+
+
+async def assert_refused(kind: str, journal: Journal, text: str = "unique_ids=TIME", **options: Any) -> None:
+    gateway = Gateway()
+    await order(journal, 9)
+    for _ in range(2):  # a refusal leaves nothing that lets the next start pass
+        with pytest.raises(CommandIdsError, match=text):
+            await gateway.catch_up(kind, journal, **options)
+    assert gateway.numbers == []
+
+
+@pytest.mark.parametrize(("kind", "options"), [("receptor", {}), ("receptor", {"partitions": 2}), ("process", {})])
+async def test_a_follower_of_an_earlier_release_starts_only_with_the_argument(journal, kind, options):
+    gateway = Gateway()
+    await order(journal, 1)
+    await run_as_0_12_0(gateway, kind, journal, **options)
+    await assert_refused(kind, journal, **options)
+    await gateway.catch_up(kind, journal, unique_ids=True, **options)
+    await order(journal, 2)
+    await gateway.catch_up(kind, journal, **options)
+    assert gateway.numbers == [1, 9, 2]
+
+
+async def test_repartition_is_refused_too(journal):
+    await order(journal, 1)
+    await run_as_0_12_0(Gateway(), "receptor", journal)
+    with pytest.raises(CommandIdsError):
+        await Gateway().follower("receptor", journal, partitions=2).repartition()
+
+
+@pytest.mark.parametrize(
+    ("kind", "name"), [("receptor", "billing"), ("receptor", "billing#2of4"), ("process", "billing")]
+)
+async def test_a_worker_that_was_killed_before_its_first_checkpoint_counts(journal, kind, name):
+    note_id = f"calliope:worker:{kind}%3A{name}:{'0' * 32}"
+    await journal.snapshots.save_snapshot(note_id, Worker("web-1", 17, ""), sequence_number=1)
+    await assert_refused(kind, journal)
+
+
+@pytest.mark.parametrize("name", ["billing#eu", "billing-2", "bill"])
+async def test_the_traces_of_a_follower_with_a_similar_name_do_not_count(journal, name):
+    await save_checkpoint(journal, f"calliope:receptor:{name}", Checkpoint(1, []))
+    await order(journal, 1)
+    await (gateway := Gateway()).catch_up("receptor", journal)
+    assert gateway.numbers == [1]
+
+
+@KINDS
+@pytest.mark.parametrize("value", [False, datetime(2100, 1, 1, tzinfo=UTC)])
+async def test_an_argument_that_changes_the_ids_cannot_be_removed(journal, kind, value):
+    await Gateway().catch_up(kind, journal)
+    await Gateway().catch_up(kind, journal, unique_ids=value)
+    await assert_refused(kind, journal, "Pass the same value again")
+
+
+@pytest.mark.parametrize("partitions", [1, 2])
+async def test_renumbered_copies_know_that_a_receptor_has_run(journal, partitions):
+    await order(journal, 1)
+    await run_as_0_12_0(Gateway(), "receptor", journal, partitions=partitions)
+    async with Journal.open("memory://") as copy, Journal.open("memory://") as second:
+        await copy_journal(journal, copy, renumber=True)
+        await copy_journal(copy, second, renumber=True)
+        await assert_refused("receptor", second, partitions=partitions)
+
+
+@pytest.mark.parametrize(("note", "text"), [("time", "Pass the same value again"), ("copy", "unique_ids=TIME")])
+async def test_the_stored_samples_are_read(journal, note, text):
+    sample = json.loads(SAMPLE.read_text())[note]
+    payload = bytes.fromhex(sample["payload"])
+    await journal.store.save_snapshot(StoredSnapshot(sample["id"], 1, StoredType(*sample["type"]), 0, payload))
+    await assert_refused("receptor", journal, text)

@@ -1,0 +1,77 @@
+"""Workers of 0.12.0 and of this release share a saga and a receptor, and are killed. Each command keeps its one id."""
+
+import asyncio
+from collections import Counter
+from contextlib import ExitStack
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from calliope import Journal
+from tests.helpers import nats
+from tests.helpers.postgres import new_schema, url_of_schema
+from tests.integration.releases.saga_deployment import STEPS, Deployment
+from tests.integration.releases.saga_worker import Ordered, Step
+
+pytestmark = [pytest.mark.soak, pytest.mark.releases("0.12.0", in_ci=["0.12.0"])]
+
+
+@pytest.fixture(params=["sqlite", "postgres", "nats"])
+def deployment(request, tmp_path):
+    with ExitStack() as stack:
+        if request.param == "postgres":
+            url = url_of_schema(request.getfixturevalue("postgres_url"), new_schema())
+        elif request.param == "nats":
+            url = f"{stack.enter_context(nats.own_server()).url}/shop"
+        else:
+            url = str(tmp_path / "shop.db")
+        yield Deployment(url, tmp_path, stack)
+
+
+async def upgrade(deployment: Deployment, new: Path, workers: list[tuple]) -> None:
+    """Replace each worker with the next one while both followers have commands under way."""
+    count = 0
+
+    async def order() -> range:
+        """Write three orders, one for each process and ledger."""
+        nonlocal count
+        count += 3
+        for number in range(count - 3, count):
+            event_id = f"request-{number}" if number % 2 else None
+            await journal.event_stream(f"order-{number}", Ordered).persist(Ordered(number), event_id=event_id)
+        return range(count - 3, count)
+
+    async with Journal.open(deployment.url) as journal:
+        deployment.start(*workers[0])
+        await deployment.wait_for(await order(), *STEPS)
+
+        refused = deployment.run_to_end(new)
+        assert "CommandIdsError" in refused.stderr
+        assert "unique_ids=TIME" in refused.stderr
+
+        # The oldest worker has the receptor's turn. So the kills hand commands from old to new, back, and forth again.
+        for joining in workers[1:]:
+            deployment.start(*joining)
+            await deployment.wait_for(await order(), *STEPS)
+            deployment.hold.touch()
+            await deployment.wait_for(await order(), "reserve", "book")
+            deployment.kill_oldest()
+            deployment.hold.unlink()
+            await deployment.wait_for(await order(), *STEPS)
+            await deployment.wait_for(range(count), *STEPS)
+
+        done = [(each.data.name, each.data.number) async for each in journal.records(prefix="ledger-", event_type=Step)]
+    assert Counter(done) == Counter((step, number) for step in STEPS for number in range(count))
+    assert {call: ids for call, ids in deployment.ids().items() if len(ids) > 1} == {}
+    repeated = {call.split()[0] for call, times in deployment.calls().items() if times > 1}
+    assert repeated >= {"reserve", "book"}, "the kills must interrupt commands of both followers"
+
+
+def test_a_program_without_unique_ids_gets_a_time(deployment, old, new):
+    time = (datetime.now(UTC) + timedelta(days=1)).isoformat()
+    asyncio.run(upgrade(deployment, new, [(old,), (new, time), (old,), (new, time)]))
+
+
+def test_a_program_with_unique_ids_may_drop_the_argument_once_it_has_run(deployment, old, new):
+    asyncio.run(upgrade(deployment, new, [(old, "True"), (new, "True"), (old, "True"), (new,)]))

@@ -36,8 +36,8 @@ Subscriptions = tuple[Subscribed, ...]
 def reads(command: Subscribe) -> list[Query]:
     """Select what the decision needs: the subscriptions of this student, and those to this course."""
     return [
-        Query(tags=f"student:{command.student}", types=Subscribed, ignore_unknown=[]),
-        Query(tags=f"course:{command.course}", types=Subscribed, ignore_unknown=[]),
+        Query(tags=f"student:{command.student}", types=Subscribed),
+        Query(tags=f"course:{command.course}", types=Subscribed),
     ]
 
 

@@ -48,7 +48,6 @@ def finishing(node: Node, auctions: Auctions) -> Receptor[SiteFinished]:
         events=SiteFinished,
         commands=Finish | DeclareWinner,
         deliver=auctions.execute,
-        unique_ids=True,
     )
 
 

@@ -52,8 +52,6 @@ class Bank:
             deliver=self._accounts.execute,
             instance=instance,
             takeover_seconds=TAKEOVER_SECONDS,
-            strict_order=True,
-            unique_ids=True,
         )
         self._projection, self._view = revenue_of(journal)
 

@@ -17,5 +17,5 @@ class OrderPlaced:
     product: str
 
 
-outbox = Outbox(OrderPlaced, strict_order=True)
+outbox = Outbox(OrderPlaced)
 journal = SyncJournal.open(settings.JOURNAL)  # a process opens it at its first call

@@ -31,7 +31,6 @@ async def headquarters(around: Surroundings) -> AsyncIterator[Subsystem]:
         events=ReservationConfirmed,
         commands=PlaceOrder,
         deliver=repository.execute,
-        unique_ids=True,
         clock=around.clock,
     )
     ordering = ProcessManager(
@@ -42,8 +41,6 @@ async def headquarters(around: Surroundings) -> AsyncIterator[Subsystem]:
         commands=OrderingCommand,
         deliver=repository.execute,
         instance="headquarters",
-        strict_order=True,
-        unique_ids=True,
         wall_clock=around.wall_clock,
         clock=around.clock,
     )

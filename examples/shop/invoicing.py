@@ -34,7 +34,6 @@ async def invoicing(around: Surroundings) -> AsyncIterator[Subsystem]:
         events=OrderPlaced | CancellationRequested,
         commands=CreateInvoice | CancelInvoice,
         deliver=repository.execute,
-        unique_ids=True,
         clock=around.clock,
     )
     async with SqlView(around.directory / "invoicing.db", *TABLES) as view:

@@ -47,7 +47,6 @@ async def sales(around: Surroundings) -> AsyncIterator[Subsystem]:
         events=OrderPaid | OrderCancelled,
         commands=CloseReservation | CancelReservation,
         deliver=repository.execute,
-        unique_ids=True,
         clock=around.clock,
     )
     async with SqlView(around.directory / "sales.db", *TABLES) as view:

@@ -29,7 +29,6 @@ async def shipping(around: Surroundings) -> AsyncIterator[Subsystem]:
         events=OrderPaid,
         commands=CreateShipment,
         deliver=repository.execute,
-        unique_ids=True,
         clock=around.clock,
     )
     async with SqlView(around.directory / "shipping.db", *TABLES) as view:

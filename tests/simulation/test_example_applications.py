@@ -70,7 +70,7 @@ def check_inspections(**options) -> None:
         inspect: {"item": st.sampled_from(["valve", "roof"]), "minutes": st.integers(1, 60)},
         attach: {"photo": st.binary(max_size=20)},
     }
-    check_application(open_tablet, actions, nothing_is_lost, prepare=plan, strict=True, **options)
+    check_application(open_tablet, actions, nothing_is_lost, prepare=plan, **options)
 
 
 def check_point_of_sale(**options) -> None:
@@ -106,7 +106,7 @@ def check_point_of_sale(**options) -> None:
 
     products = st.sampled_from(["101", "102"])
     actions = {sell: {"product": products}, restock: {"product": products, "delivery": st.integers(1, 3)}}
-    check_application(open_till, actions, stock_and_books_match_the_sales, prepare=stock_up, strict=True, **options)
+    check_application(open_till, actions, stock_and_books_match_the_sales, prepare=stock_up, **options)
 
 
 def check_auction(**options) -> None:
@@ -148,7 +148,6 @@ def check_auction(**options) -> None:
         the_highest_bid_wins_once,
         prepare=forget_mails,
         replicas=sorted(SITES),
-        strict=True,
         **options,
     )
 

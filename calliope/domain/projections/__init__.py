@@ -2,5 +2,6 @@
 
 Start reading at `projection.py`. `run.py` is its loop: `feed.py` reads records, and `batches.py` calls the handlers and
 commits the offset. `stored_view.py` keeps what a view reflects, and `upkeep.py` and `erasing.py` act on that.
-`target.py` says what a view must offer, and `../views/` keeps views in a database.
+`handled.py` notices a new handler. `target.py` says what a view must offer, and `../views/` keeps views in a
+database.
 """

@@ -14,6 +14,7 @@ from calliope.domain.projections.errors import (
     ProjectionParkedError,
     ProjectionStoppedError,
 )
+from calliope.domain.projections.handled import note_list, noted_list
 from calliope.domain.projections.offsets import LineageStore, Queueing
 from calliope.domain.projections.run import ProjectionRun
 from calliope.domain.projections.target import AtLeastOnce
@@ -81,6 +82,7 @@ class ProjectionPlaces:
             await save_erasure_report(journal, partition.name, reports[last])
             if isinstance(offsets, LineageStore) and (lineage := await offsets.load_lineage(last)):
                 await offsets.save_lineage(partition.name, lineage)
+            await note_list(journal, partition.name, await noted_list(journal, last))
             await offsets.save_offset(partition.name, position)
         return True
 

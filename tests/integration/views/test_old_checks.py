@@ -34,7 +34,7 @@ async def test_a_rebuild_keeps_only_the_build(shop, sample, shapes, caplog):
         assert await projection.verify() == []
         await projection.rebuild()
     ((stored,),) = await shop.sql("SELECT shapes FROM calliope_projection")
-    assert re.findall(r"[@#&]\w+", stored) == re.findall(r"@\w+", sample[shapes])
+    assert re.findall(r"[@#&]\w+", stored) == [*re.findall(r"@\w+", sample[shapes]), "&handled"]
     assert await shop.sql("SELECT sum(n) FROM sale") == [(6,)]
     assert not caplog.text
 

@@ -19,6 +19,7 @@ from calliope.events.codec import event_classes
 from calliope.events.payload import Encode, checked_encoder, current_decoder, decoder_from
 from calliope.events.shapes import NO_SHAPE, SHAPE_BYTES, shape_of, shape_of_type
 from calliope.events.upcasting import missing_upcaster
+from calliope.events.values.enums import refuse_numbered_enums
 from calliope.events.values.losses import check_nothing_lost
 from calliope.limits import SNAPSHOT_BYTES_MAX
 from calliope.runtime.hints import unaliased
@@ -49,6 +50,7 @@ def encoded_state(state: Any, evolve_version: int, state_type: Any = None, *, is
 
     Raises:
         EventEncodingError: the state cannot be stored.
+        TypeError: it has an enum that `auto()` has numbered.
         ValueError: it is evolved, and would lose something.
     """
     declared, shape = type(state), shape_of(type(state))
@@ -156,6 +158,7 @@ def _encoder_of(state_type: Any) -> Encode:
 
 
 def _new_encoder(state_type: Any) -> Encode:
+    refuse_numbered_enums(state_type)
     return checked_encoder(state_type, SNAPSHOT_BYTES_MAX)
 
 

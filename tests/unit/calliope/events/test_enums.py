@@ -1,71 +1,112 @@
-"""An event stores the value of an enum's member, so numbers from `auto()` cause a warning."""
+"""Events and snapshots store the value of an enum's member, so numbers from `auto()` are refused."""
 
-from dataclasses import dataclass
+from dataclasses import InitVar, dataclass, make_dataclass
 from enum import Enum, StrEnum, auto
-from typing import ClassVar
+from typing import Annotated, ClassVar, Generic, Literal, NewType, TypeVar
 
 import pydantic
+import pytest
 
-from calliope.events.encryption import guarded_encoder
-from calliope.events.values.enums import warn_of_numbered_enums
+from calliope import UntypedEvent
+from calliope.domain import Decider, Repository, UnsavedSnapshotWarning
+from calliope.events.values.enums import refuse_numbered_enums
 
+pytestmark = pytest.mark.anyio
 
-def test_only_numbers_from_auto_are_logged_and_only_once(caplog):
-    class Role(Enum):
-        ADMIN = auto()
-        GUEST = auto()
+T = TypeVar("T")
 
-    class Level(Enum):
-        LOW = 1
-        HIGH = 2
-
-    class Colour(StrEnum):
-        RED = auto()
-
-    @dataclass
-    class Member:
-        roles: list[Role] | None
-
-    @dataclass
-    class Joined:
-        member: Member
-        level: Level
-        colour: Colour
-
-    @dataclass
-    class Promoted:
-        role: Role
-
-    guarded_encoder(Joined, None)
-    [warning] = caplog.messages
-    assert "the enum Role" in warning
-    assert "ADMIN = 1, GUEST = 2" in warning
-    guarded_encoder(Promoted, None)
-    assert len(caplog.messages) == 1
+REFUSAL = r"the enum Role is numbered by auto\(\).*ADMIN = 1, GUEST = 2"
 
 
-def test_the_fields_of_a_pydantic_model_are_examined(caplog):
-    class Role(Enum):
-        ADMIN = auto()
-
-    class Promoted(pydantic.BaseModel):
-        role: Role
-
-    guarded_encoder(Promoted, None)
-    assert "the enum Role is numbered by auto()" in caplog.text
+class Role(Enum):
+    ADMIN = auto()
+    GUEST = auto()
 
 
-def test_a_hint_that_cannot_be_read_hides_no_other(caplog):
-    class Role(Enum):
-        ADMIN = auto()
+@dataclass(frozen=True)
+class Member:
+    role: Role
 
+
+@dataclass
+class Box(Generic[T]):
+    content: T
+    role: Role
+
+
+class Model(pydantic.BaseModel):
+    role: Role
+
+
+@dataclass
+class Joined:
+    name: str
+
+
+async def test_an_event_is_refused_each_time_but_a_stored_one_is_read(memory_journal):
+    await memory_journal.event_stream("club", UntypedEvent).persist(UntypedEvent("Member", {"role": 2}))
+    club = memory_journal.event_stream("club", Member)
+    for _ in range(2):
+        with pytest.raises(TypeError, match=REFUSAL):
+            await club.persist(Member(Role.ADMIN))
+    assert await club.query().run_collect() == [Member(Role.GUEST)]
+
+
+async def test_a_state_gets_no_snapshot_and_is_loaded_from_its_events(memory_journal):
+    with pytest.raises(TypeError, match=REFUSAL):
+        await memory_journal.snapshots.save_snapshot("ada", Member(Role.ADMIN), sequence_number=1)
+    decider = Decider(Member(Role.GUEST), lambda command, _: command, lambda *_: Member(Role.ADMIN))
+    with pytest.warns(UnsavedSnapshotWarning, match=REFUSAL):
+        await Repository(memory_journal, decider, Joined, snapshot_every=1, state_type=Member).execute(
+            "ada", Joined("Ada")
+        )
+    assert (await Repository(memory_journal, decider, Joined).load("ada")).state == Member(Role.ADMIN)
+
+
+@pytest.mark.parametrize(
+    "hint",
+    [list[Member] | None, dict[Role, int], Literal[Role.ADMIN], NewType("Rank", Role), Box[int], Model],
+    ids=str,
+)
+def test_an_enum_is_found_at_any_depth(hint):
+    with pytest.raises(TypeError, match=REFUSAL):
+        refuse_numbered_enums(make_dataclass("Promoted", [("value", hint)]))
+
+
+def test_a_hint_that_cannot_be_read_hides_no_other():
     @dataclass
     class Promoted:
         by: "Missing"  # noqa: F821
         role: Role
         cache: "ClassVar[Missing]" = None  # noqa: F821
 
-    warn_of_numbered_enums(Promoted)
+    with pytest.raises(TypeError, match=REFUSAL):
+        refuse_numbered_enums(Promoted)
 
-    (numbered,) = caplog.messages
-    assert "the enum Role" in numbered
+
+async def test_written_numbers_and_enums_that_are_not_stored_are_accepted(memory_journal):
+    class Mode(Enum):
+        auto = 1
+        manual = 2
+
+    class Colour(StrEnum):
+        RED = auto()
+
+    class Labelled:
+        label: Role
+
+    without_code = Enum("without_code", {"LOW": 1, "HIGH": 2})
+
+    @dataclass
+    class Switched(Labelled):
+        area: ClassVar[Role] = Role.ADMIN
+        mode: Mode
+        colour: Colour
+        level: without_code
+        count: Annotated[int, Role.ADMIN]
+        by: InitVar[Role] = Role.GUEST
+
+    refuse_numbered_enums(Switched)
+    events = memory_journal.event_stream("lamp", event_class := make_dataclass("Set", [("mode", Mode)]))
+    await events.persist(event_class(Mode.auto))
+    assert await events.query().run_collect() == [event_class(Mode.auto)]

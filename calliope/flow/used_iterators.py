@@ -8,6 +8,9 @@ A note must not keep its iterator alive, with the page or the open file behind i
 such as `csv.reader`, `map` and `zip`, allow no weak reference, and their `id` is soon that of a new one. So only a few
 of those are noted, and held: the first ones, which the next attempt meets first, and the last ones, whose elements may
 have been under way.
+
+A queue cannot give its elements again either. But the next attempt can go on with it if none was under way: the failed
+attempt was waiting at the empty queue, and no stage held an element.
 """
 
 import weakref
@@ -94,6 +97,8 @@ class UsedIterators:
         self._current = _Uses()
         self._previous = _Uses()  # of the last failed attempt
         self._older = _Uses()  # of all before it, which share one bound
+        self._idle_queues = weakref.WeakSet[object]()
+        self._has_loss = False
 
     @property
     def has_failed(self) -> bool:
@@ -119,8 +124,28 @@ class UsedIterators:
         if self._outer is not None:
             self._outer.note(iterator, error if self._outer_keeps_elements else None)
 
+    def note_idle(self, queue: object) -> None:
+        """Note that this attempt has read a queue, and was waiting for more. It counts as used only after a loss."""
+        self._idle_queues.add(queue)
+        if self._outer is None:
+            return
+        if self._outer_keeps_elements:
+            self._outer.note_idle(queue)
+        else:
+            self._outer.note(queue)
+
+    def note_loss(self) -> None:
+        """Note that a stage of this attempt was closed with elements that had not reached the `retry`."""
+        self._has_loss = True
+        if self._outer is not None:
+            self._outer.note_loss()
+
     def fail_attempt(self, error: Exception) -> None:
         """End the attempt, after it was closed. An iterator's elements were all emitted only if its own error came."""
+        for queue in self._idle_queues if self._has_loss else ():
+            self.note(queue)
+        self._idle_queues.clear()
+        self._has_loss = False
         for iterator, own_error in self._previous:
             self._older.add(iterator, own_error)
         self._previous = _Uses()

@@ -8,7 +8,7 @@ import trio.testing
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from calliope.flow import EmptyStreamError, Sink, Source
+from calliope.flow import Sink, Source
 from calliope.flow.clock import settle
 from tests.integration.lines.virtual_sockets import in_virtual_time
 from tests.property.flow_parts import (
@@ -123,13 +123,11 @@ def test_a_run_with_an_error_raises_it_or_has_lost_nothing(backend, origin, coun
             await RUNS[way](source.retry(backoff=NO_PAUSE) if retries else source, seen)
         except ValueError as error:
             caught = error
-        except EmptyStreamError:
-            assert origin == "queue"
         is_retried = retries or any(name in {"retry", "via"} for name, _ in after)
         if caught is not None:
             assert caught is planted
-            assert not is_retried or " one " in origin
-        elif not (way in ENDING_EARLY or drops(before + after) or (origin == "queue" and is_retried)):
+            assert not is_retried or " one " in origin or origin == "queue"
+        elif not (way in ENDING_EARLY or drops(before + after)):
             assert set(seen) == set(range(count))
 
     run(backend, main)

@@ -120,7 +120,7 @@ class RetryInlet(Supplier[T]):
         if self._iterators is None or self._log is None:
             self._log = self._policy.failure_log()
             self._iterators = UsedIterators(demand.iterators, outer_keeps_elements=demand.keeps_elements)
-        demand = demand._replace(iterators=self._iterators, keeps_elements=True)
+        demand = demand.surviving_errors()._replace(iterators=self._iterators, keeps_elements=True)
         while True:
             try:
                 chunk = await pull(self._inlet, limit, demand)

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
 
-from calliope.flow.demand import ALL, Demand, pull
+from calliope.flow.demand import ALL, Demand, Supplier
 from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet
 from calliope.flow.running.close_on_break import dropper
 from calliope.flow.running.closing import close
@@ -74,8 +74,9 @@ class _Chunks(Generic[T]):
         if self._inlet is None:  # only now, so that an iterator that is never used has nothing to close
             self._inlet, self._drop = self._open(), dropper()
         demand, self._demand = self._demand, self._demand * 2 if self._demand < CHUNK else EVERYTHING
+        inlet, wanted = self._inlet, ALL if demand == EVERYTHING else Demand(demand, is_open_ended=True)
         try:
-            chunk = await pull(self._inlet, demand, ALL if demand == EVERYTHING else Demand(demand, is_open_ended=True))
+            chunk = await (inlet.deliver(demand, wanted) if isinstance(inlet, Supplier) else inlet.pull(demand))
         except BaseException as error:
             # Also after a cancellation: the interrupted pull may have lost elements, so the run cannot go on.
             await self._close_after(error)

@@ -158,3 +158,15 @@ async def test_closing_a_queue_ends_the_stream_that_flows_into_it() -> None:
             queue.close()
             await run.result()
     assert probe.is_closed
+
+
+async def test_a_break_and_take_while_leave_the_later_elements_to_the_next_run() -> None:
+    queue = Source.queue()
+    for number in range(20):
+        queue.offer(number)
+    queue.close()
+    async for number in queue:
+        if number == 4:
+            break
+    assert await queue.take_while(lambda number: number < 7, inclusive=True).run_collect() == [5, 6, 7]
+    assert await queue.run_collect() == list(range(8, 20))

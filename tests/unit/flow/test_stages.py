@@ -252,3 +252,20 @@ async def test_recover_recovers_once() -> None:
     failing = Source.of(0).map(lambda x: 1 // x)
     with pytest.raises(ZeroDivisionError):
         await failing.recover(lambda error: failing).run_drain()
+
+
+async def test_distinct_forgets_no_key_by_default() -> None:
+    assert len(await Source.from_iterable([*range(70_000)] * 2).distinct().run_collect()) == 70_000
+
+
+@pytest.mark.parametrize(("remember", "warning_count"), [(None, 1), (20, 0)])
+async def test_distinct_without_a_limit_logs_once_that_it_grows(monkeypatch, caplog, remember, warning_count) -> None:
+    monkeypatch.setattr("calliope.flow.operators.transforms.MANY_KEYS", 5)
+    assert len(await Source.from_iterable([*range(20)] * 2).distinct(remember=remember).run_collect()) == 20
+    assert caplog.text.count("pass remember=") == warning_count
+
+
+async def test_a_stop_iteration_for_the_last_element_of_take_while_is_an_error() -> None:
+    lines = Source.of(1, 2, 3).take_while(lambda line: line < 2, inclusive=True)
+    with pytest.raises(RuntimeError, match="StopIteration"):
+        await lines.map(lambda line: next(each for each in [1] if each == line)).run_collect()

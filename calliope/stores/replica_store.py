@@ -106,6 +106,9 @@ class Writing(msgspec.Struct, frozen=True, gc=False):
             When it first uses a name, it continues the numbering of that name.
         observed: for each writer, the counter up to which this writer has observed the stream.
         follows_journal: whether its events also follow all others that the stream has at the moment of the write.
+        resolves: the merged version of the conflict that its events resolve, if the store must check that. The write
+            raises `ExpectedVersionError` if the stream has an event that is not in `observed`, and that the new events
+            would follow, or that descends this version.
     """
 
     replica_id: str
@@ -113,6 +116,7 @@ class Writing(msgspec.Struct, frozen=True, gc=False):
     written_as: frozenset[str]
     observed: dict[str, int]
     follows_journal: bool = False
+    resolves: dict[str, int] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -126,6 +126,17 @@ class NodeCommands:
         hall = self._node.journal.replicated_event_stream("hall", Reserved, replica_id=self._node.replica_id, **options)
         await hall.persist(Reserved(seat, guest))
 
+    async def settle_hall(self, guest: str) -> None:
+        """Read the hall through a stage, and resolve its conflict by giving seat 1 to a guest."""
+        hall = self._stream("hall", Reserved)
+        latest = calliope.ConcurrentVersions(await hall.records().buffer(2).run_collect())
+        await latest.resolve(hall, Reserved("1", guest))
+
+    async def latest_in_hall(self) -> list[tuple[str, str, dict[str, int]]]:
+        """Return the guest, the id and the version of each event that no other has observed."""
+        latest = calliope.ConcurrentVersions(await self._stream("hall", Reserved).records().run_collect())
+        return [(record.data.guest, record.id, dict(record.version)) for record in latest]
+
     async def sell(self, *pods: str) -> None:
         """Let a writer for each pod persist two events, after it has observed the whole stream."""
         for pod in pods:

@@ -148,7 +148,7 @@ async def edit(journal: Journal, event: OrderEvent, replica_id: str = "paris") -
     await stream.persist(event)
 
 
-async def run_resolver(journal: Journal, follows, *, reads_first: bool = False, is_guarded: bool = False) -> None:
+async def run_resolver(journal: Journal, follows, *, reads_first: bool = False) -> None:
     """Resolve each conflict of the stored events, as a resolver does after its start."""
     stream = journal.replicated_event_stream("price-17", OrderEvent, replica_id="berlin", follows=follows)
     records = Source.from_iterable(await stream.records().run_collect()) if reads_first else stream.records()
@@ -156,101 +156,81 @@ async def run_resolver(journal: Journal, follows, *, reads_first: bool = False, 
     async for record in records:
         latest = latest.adding(record)
         if latest.is_concurrent:
-            with suppress(ExpectedVersionError):
-                await latest.resolve(stream, Paid(2), expected_version=record.sequence_number if is_guarded else None)
+            await latest.resolve(stream, Paid(2))
 
 
 @pytest.mark.parametrize("follows", ["journal", "observed"])
 @pytest.mark.parametrize("reads_first", [False, True])
-@pytest.mark.parametrize(("later", "editor"), [(Paid(3), "paris"), (Paid(3), "berlin"), (ItemAdded("x"), "paris")])
-async def test_a_restarted_resolver_that_overwrites_an_edit_warns(
-    memory_journal, caplog, follows, reads_first, later, editor
-):
+@pytest.mark.parametrize("editor", ["paris", "berlin"])
+async def test_a_restarted_resolver_overwrites_no_edit(memory_journal, follows, reads_first, editor):
     await conflict_in(memory_journal)
     await run_resolver(memory_journal, follows, reads_first=reads_first)
-    await edit(memory_journal, later, editor)
-    await run_resolver(memory_journal, follows, reads_first=reads_first, is_guarded=True)
-    assert not caplog.messages
-
-    await run_resolver(memory_journal, follows, reads_first=reads_first)
-    [warning] = caplog.messages
-    assert f"overwrites the later event 4 of replica {editor!r}" in warning
-    assert "expected_version" in warning
+    await edit(memory_journal, Paid(3), editor)
+    with pytest.raises(ExpectedVersionError, match=r"is outdated.*nothing was written") as caught:
+        await run_resolver(memory_journal, follows, reads_first=reads_first)
+    assert (caught.value.expected, caught.value.actual, caught.value.stream_id) == (2, 4, "price-17")
+    assert [record.data for record in await latest_of(memory_journal)] == [Paid(3)]
 
 
-@pytest.mark.parametrize("follows", ["journal", "observed"])
-async def test_a_resolver_warns_if_a_person_has_settled_the_conflict_before_its_start(memory_journal, caplog, follows):
-    await conflict_in(memory_journal)
-    await edit(memory_journal, Paid(3))
-    await run_resolver(memory_journal, follows)
-    assert "overwrites the later event 3" in caplog.text
-
-
-async def test_a_repeated_resolution_that_changes_nothing_is_silent(memory_journal, caplog):
-    await conflict_in(memory_journal)
-    for _ in range(2):
-        await run_resolver(memory_journal, "journal")
-    assert not caplog.messages
-
-
-async def test_a_resolution_that_is_sent_again_with_its_id_is_silent(memory_journal, caplog):
-    await conflict_in(memory_journal)
-    latest = await latest_of(memory_journal)
-    await latest.resolve(price(memory_journal, "berlin"), Paid(2), event_id="once")
-    await edit(memory_journal, Paid(3))
-    await latest.resolve(price(memory_journal, "berlin"), Paid(2), event_id="once")
-    assert not caplog.messages
-
-
-async def test_an_edit_that_arrives_while_a_person_chooses_is_only_reported_in_the_reply(memory_journal, caplog):
-    await conflict_in(memory_journal)
-    rome = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows="observed")
-    latest = ConcurrentVersions(await rome.records().run_collect())
-    await edit(memory_journal, Paid(3))
-    reply = await latest.resolve(rome, Paid(2))
-    assert ([record.data for record in reply.concurrent_updates], caplog.messages) == ([Paid(3)], [])
-
-
-@pytest.mark.parametrize(("other", "is_read"), [(Paid(100), True), (ItemAdded("x"), False)])
-async def test_a_later_event_about_something_else_is_no_overwritten_edit(memory_journal, caplog, other, is_read):
-    await conflict_in(memory_journal)
-    await edit(memory_journal, other)
-    rome = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows="journal")
-    records = await rome.records(until=None if is_read else 2).run_collect()
-    await ConcurrentVersions(records[:2]).resolve(rome, Paid(2))
-    assert not caplog.messages
-
-
-@pytest.mark.parametrize("follows", ["journal", "observed"])
-@pytest.mark.parametrize("editor", ["rome", "paris"])
-async def test_an_event_that_is_stored_after_the_query_may_be_about_another_field(
-    memory_journal, caplog, follows, editor
+@pytest.mark.parametrize(
+    ("follows", "editor", "editor_follows", "reason"),
+    [
+        ("observed", "rome", "observed", "would replace an event of replica 'rome'"),
+        ("journal", "oslo", "observed", "would replace an event of replica 'oslo'"),
+        ("observed", "oslo", "journal", "already follows the conflict"),
+    ],
+)
+async def test_a_resolution_fails_after_an_unread_edit_until_that_is_read(
+    journal, follows, editor, editor_follows, reason
 ):
-    await conflict_in(memory_journal)
-    rome = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows=follows)
+    await conflict_in(journal)
+    rome = journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows=follows)
     latest = ConcurrentVersions(await rome.records().run_collect())
-    await edit(memory_journal, Paid(100), editor)
-    await latest.resolve(rome, Paid(2))
-    assert not caplog.messages
+    other = journal.replicated_event_stream("price-17", OrderEvent, replica_id=editor, follows=editor_follows)
+    await other.persist(Paid(3))
+    with pytest.raises(ExpectedVersionError, match=reason):
+        await latest.resolve(rome, Paid(2), expected_version=None)
+    assert await rome.sequence_number() == 3
+    await ConcurrentVersions(await rome.records().run_collect()).resolve(rome, Paid(4))
+    assert [record.data for record in await latest_of(journal)] == [Paid(4)]
 
 
-async def test_a_handle_that_only_writes_cannot_know_what_the_caller_has_left_out(memory_journal, caplog):
+async def test_of_two_resolutions_that_share_a_commit_one_is_stored(journal):
+    await conflict_in(journal)
+    latest = await latest_of(journal)
+
+    async def resolve(amount):
+        with suppress(ExpectedVersionError):
+            await latest.resolve(price(journal, "rome"), Paid(amount))
+
+    await Source.of(3, 4).map_async(resolve, 2).run_drain()
+    assert await price(journal, "rome").sequence_number() == 3
+
+
+async def test_a_resolution_that_is_sent_again_with_its_id_gets_the_first_reply(memory_journal):
     await conflict_in(memory_journal)
-    await edit(memory_journal, Paid(100))
-    records = await memory_journal.records(event_type=OrderEvent).run_collect()
-    rome = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="rome", follows="journal")
-    await ConcurrentVersions(records[:2]).resolve(rome, Paid(2))
-    assert not caplog.messages
-
-
-@pytest.mark.parametrize("follows", ["journal", "observed"])
-async def test_a_handle_that_only_writes_warns_if_it_repeats_a_resolution_after_an_edit(
-    memory_journal, caplog, follows
-):
-    await conflict_in(memory_journal)
-    latest = await latest_of(memory_journal)
-    await run_resolver(memory_journal, follows)
+    latest, berlin = await latest_of(memory_journal), price(memory_journal, "berlin")
+    first = await latest.resolve(berlin, Paid(2), event_id="once")
     await edit(memory_journal, Paid(3))
-    berlin = memory_journal.replicated_event_stream("price-17", OrderEvent, replica_id="berlin", follows=follows)
-    await latest.resolve(berlin, Paid(2))
-    assert "overwrites the later event 4" in caplog.text
+    assert await latest.resolve(berlin, Paid(2), event_id="once") == first
+    await berlin.query().run_drain()
+    assert await latest.resolve(berlin, Paid(2), event_id="once") == first
+
+
+@pytest.mark.parametrize("is_read", [False, True])
+async def test_one_field_can_be_resolved_after_a_later_event_that_was_read_or_counted(memory_journal, is_read):
+    await conflict_in(memory_journal)
+    await edit(memory_journal, ItemAdded("x"))
+    rome = price(memory_journal, "rome")
+    records = await (rome if is_read else price(memory_journal, "reader")).records().run_collect()
+    reply = await ConcurrentVersions(records[:2]).resolve(rome, Paid(2), expected_version=None if is_read else 3)
+    assert reply.sequence_number == 4
+
+
+@pytest.mark.parametrize("make", [ConcurrentVersions, ConcurrentVersions.of])
+async def test_the_concurrent_updates_alone_are_refused_even_if_there_are_none(memory_journal, make):
+    for replica_id, others in (("berlin", []), ("paris", [Paid(1)])):
+        reply = await price(memory_journal, replica_id).persist(Paid(1))
+        with pytest.raises(TypeError, match=r"of_reply\(reply\).*list\(reply.concurrent_updates\)"):
+            make(reply.concurrent_updates)
+        assert [record.data for record in make(list(reply.concurrent_updates))] == others

@@ -7,6 +7,7 @@ CalliopeError
 ├── EvolveError              `evolve` failed for events that are stored: correct it
 ├── StateChangedError        `decide` changed its state, or `evolve` a constant: correct it
 ├── CommandIdsError          a receptor or process manager needs `unique_ids`, because it has run with other ids
+├── HomeError                this replica is not the home, or is behind; or two journals have acted as the home
 ├── OutboxError              an outbox cannot be used, or has a parked row
 └── PartitionsError          a projection or receptor has run with another number of partitions
 """
@@ -68,6 +69,18 @@ class StateChangedError(CalliopeError):
 
 class CommandIdsError(CalliopeError):
     """A receptor or process manager lacks `unique_ids`, and could repeat commands under new ids; nothing was sent."""
+
+
+class HomeError(CalliopeError):
+    """This replica is not the home, or has not caught up; or two journals have acted as the home.
+
+    Attributes:
+        home: the replica to which the call must go instead; empty if the cause is another one.
+    """
+
+    def __init__(self, message: str, home: str = "") -> None:
+        self.home = home
+        super().__init__(message)
 
 
 class PartitionsError(CalliopeError):

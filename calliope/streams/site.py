@@ -32,8 +32,8 @@ NO_NODE = "no node has run on this journal; start its Node, or use memory:// in 
 RESTORED = "this journal was restored, and its node has not started since; start the node"
 
 RECOVERING = (
-    "this journal has lost data, and has not caught up with enough other members yet; connect them, and remove each"
-    " member that is gone for ever"
+    "this journal may have lost data, and has not caught up with enough other members yet; connect them, and remove"
+    " each member that is gone for ever"
 )
 
 

@@ -1,0 +1,200 @@
+"""`SiteKeeper`: tells the processes of a journal which replica they are at, and whether a home there may decide.
+
+A home is *behind* while other replicas may hold decisions of it that its journal lacks:
+
+* during a recovery (`core/quorums/recovery.py`), unless no other member is left;
+* from a first start with peers until it holds what one peer has reported. If that peer shows a loss, it recovers.
+
+A restart does not end this. A home that is only cut off is not behind, so readiness alone cannot decide.
+"""
+
+import logging
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import NoReturn
+
+import anyio
+import msgspec
+from msgspec.structs import replace
+
+from calliope.errors import JournalClosedError, JournalError
+from calliope.runtime.waking import Changes
+from calliope.stores.replica_store import ReplicaStore
+from calliope.streams.site import RECOVERING, SITE, Site, SiteWatch, site_in
+from crdts import VersionVector
+from replication.core.replica import ReplicaCore
+from replication.engine.engine import Engine
+from replication.operation.readiness import Readiness
+from replication.restarts.restores import KNOWN_RESTORE
+
+UNPROVEN = "this journal is new, and has not caught up with another member yet; connect one"
+
+LISTED_MEMBERS_MAX = 100
+"""The site lists at most so many members, because each change rewrites the list."""
+
+RETRY_SECONDS = 1.0
+"""How long to wait after the site could not be stored."""
+
+_log = logging.getLogger("calliope.replication")
+
+
+def checked_local(local: Iterable[str]) -> tuple[str, ...]:
+    """Return the argument `local` of a node; raise `TypeError` unless it is a list of texts."""
+    prefixes = None if isinstance(local, str) or not isinstance(local, Iterable) else tuple(local)
+    if prefixes is None or not all(isinstance(each, str) for each in prefixes):
+        raise TypeError(f"local must be a list of prefixes of stream ids, not {local!r:.100}")
+    return prefixes
+
+
+@dataclass(frozen=True)
+class Start:
+    """What a node knows when it starts.
+
+    Attributes:
+        site: the parts of the site that its arguments give.
+        facts: the facts that the journal remembers.
+        is_unproven: whether the journal has never had a member, may replace a lost one, and has peers to ask.
+        refuses: False for a hub and a reader, at which no program is ambiguous.
+    """
+
+    site: Site
+    facts: Mapping[str, bytes]
+    is_unproven: bool
+    refuses: bool
+
+
+class SiteKeeper:
+    """Keeps the `Site` of a node's journal current.
+
+    Args:
+        core: the protocol.
+        engine: announces changes.
+        readiness: judges whether a newcomer has found its cluster.
+        store: the journal's store.
+        watch: the journal's knowledge of its site.
+        start: what the node knew at its start.
+    """
+
+    def __init__(
+        self,
+        core: ReplicaCore,
+        engine: Engine,
+        readiness: Readiness,
+        store: ReplicaStore,
+        watch: SiteWatch,
+        start: Start,
+    ) -> None:
+        self._core, self._engine, self._readiness, self._store, self._watch = core, engine, readiness, store, watch
+        self._given = replace(start.site, restore=start.facts.get(KNOWN_RESTORE, b"").decode())
+        self._refuses = start.refuses
+        self._knew_members = "members" in start.facts
+        self._stored = site_in(start.facts)
+        self._is_behind = start.is_unproven or bool(self._stored and self._stored.behind)
+        self._reports: dict[str, VersionVector] = {}
+        self._changes = Changes()
+        self._storing = anyio.Lock()
+        self.update()
+
+    @property
+    def missing_home(self) -> str:
+        """A report that a follower or a job of this process runs nowhere; normally empty."""
+        return next(iter(self._watch.missing_homes()), "")
+
+    @property
+    def reports(self) -> list[str]:
+        """Why a home at this replica would wait, and which homes are no members."""
+        behind = self._watch.site.behind
+        return ([f"a home at this replica waits: {behind}"] if behind else []) + self._watch.missing_homes()
+
+    def hear(self, peer: str, *, is_whole: bool) -> None:
+        """Note that a peer has said what it holds."""
+        if is_whole:  # only a digest can show a loss
+            self.update()
+        if self._is_behind and (report := self._core.peer_reports.of(peer)) is not None:
+            self._reports[peer] = report.vector  # the peer may be gone when the last of these entries is stored
+
+    def update(self) -> None:
+        """Tell this process the site as it is now, and have it stored for the other processes."""
+        core = self._core
+        self._is_behind |= self._must_recover
+        is_alone = core.member_count == 1
+        site = replace(
+            self._given,
+            is_shared=self._refuses and (self._given.is_shared or not is_alone),
+            behind=(RECOVERING if core.is_recovering else UNPROVEN) if self._is_behind else "",
+            is_recovering=core.is_recovering,
+            is_first=self._refuses and self._given.is_shared and is_alone and not core.fences,
+            members=self._members(),
+        )
+        if site != self._watch.site:
+            self._watch.tell(site)
+            self._changes.announce()
+
+    async def note_sync(self) -> None:
+        """Note that `sync` has fetched all that a member has. A device may be switched off right afterwards."""
+        self._catch_up()
+        await self.save()
+
+    async def save(self) -> bool:
+        """Store the site if it has changed. Return False if the store has failed; `run` then tries again."""
+        if self._watch.site != self._stored:
+            async with self._storing:
+                try:
+                    if (site := self._watch.site) != self._stored:
+                        await self._store.remember(SITE, msgspec.json.encode(site))
+                        self._stored = site
+                except JournalClosedError:
+                    raise
+                except JournalError as error:
+                    _log.info("other processes have not learnt the state of this node; retrying: %s", error)
+                    return False
+        return True
+
+    async def run(self) -> NoReturn:
+        """Store each change of the site, and end each time of being behind, until cancelled."""
+        began = anyio.current_time()
+        while True:
+            changed = self._changes.next()
+            if not await self.save():
+                await anyio.sleep(RETRY_SECONDS)
+            elif not self._is_behind:  # such a node must not wake for each input
+                await changed.wait()
+                began = anyio.current_time()
+            else:
+                active = self._engine.activity.next()
+                if await self._has_caught_up():
+                    self._catch_up()
+                elif not changed.is_set():  # a newcomer also becomes ready by the passing of time
+                    with anyio.move_on_after(0.1 + (anyio.current_time() - began) / 4):
+                        await active.wait()
+
+    async def follow_members(self) -> NoReturn:
+        """Update the site when a member joins or is removed, until cancelled."""
+        while True:
+            await self._engine.changed()
+            self.update()
+
+    @property
+    def _must_recover(self) -> bool:
+        return self._core.is_recovering and self._core.member_count > 1
+
+    async def _has_caught_up(self) -> bool:
+        if self._must_recover:
+            return False
+        # A newcomer's first peer may be another newcomer. Readiness gives it time to find older members.
+        if self._knew_members and any(map(self._store.vector.descends, self._reports.values())):
+            return True
+        return not await self._readiness.obstacle()
+
+    def _catch_up(self) -> None:
+        if self._is_behind and not self._must_recover:
+            self._is_behind, self._knew_members = False, True
+            self._reports.clear()
+            self.update()
+
+    def _members(self) -> tuple[str, ...]:
+        core = self._core
+        # In a space, a home may be a reader, which is no member.
+        if core.hub or core.is_somebody_unknown or core.member_count > LISTED_MEMBERS_MAX:
+            return ()
+        return tuple(sorted([each.replica_id for each in self._engine.members(removed_max=0, with_lag=False)]))

@@ -1,0 +1,74 @@
+"""A hall of ten seats, and the followers that mail each sale."""
+
+from dataclasses import dataclass
+
+from calliope import Journal
+from calliope.domain import (
+    AtLeastOnce,
+    Decider,
+    JournalOffsets,
+    Process,
+    ProcessManager,
+    Projection,
+    Receptor,
+    Rejection,
+    Repository,
+    Send,
+)
+
+
+@dataclass(frozen=True)
+class Sold:
+    seats: int
+
+
+def decide(command: Sold, free: int) -> Sold:
+    if command.seats > free:
+        raise Rejection("too few seats are free")
+    return command
+
+
+HALL = Decider(10, decide, lambda free, event: free - event.seats)
+
+
+def halls(journal: Journal, home, **options) -> Repository:
+    return Repository(journal, HALL, Sold, home=home, **options)
+
+
+async def sell(node, stream_id: str) -> None:
+    await halls(node.journal, node.replica_id).execute(stream_id, Sold(1))
+
+
+def projection(journal: Journal, mails: list[str], **options) -> Projection:
+    mailing = Projection(
+        "mails", journal, AtLeastOnce(mails, JournalOffsets(journal)), depends_on_order=False, **options
+    )
+
+    @mailing.on(Sold)
+    async def send(record, mails) -> None:
+        mails.append(record.stream_id)
+
+    return mailing
+
+
+def receptor(journal: Journal, mails: list[str], **options) -> Receptor:
+    return Receptor(
+        journal, "mails", lambda record: Send(record.data, to=record.stream_id), **_sending(mails), **options
+    )
+
+
+def saga(journal: Journal, mails: list[str], **options) -> ProcessManager:
+    process = Process(
+        None, lambda record: record.stream_id, lambda state, event: Send(event, to="sale"), lambda state, event: state
+    )
+    return ProcessManager(journal, "mails", process, **_sending(mails), **options)
+
+
+def _sending(mails: list[str]) -> dict:
+    async def deliver(to: str, command: Sold, *, command_id: str) -> None:
+        mails.append(to)
+
+    return {"events": Sold, "commands": Sold, "deliver": deliver}
+
+
+FOLLOWERS = [projection, receptor, saga]

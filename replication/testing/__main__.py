@@ -10,6 +10,7 @@ from replication.testing.plan import (
     draw_large_states,
     draw_newcomers,
     draw_old_images,
+    draw_regions,
     draw_restarts,
     draw_slow_links,
     draw_tidying,
@@ -18,7 +19,7 @@ from replication.testing.promises import SimulationError
 from replication.testing.schedule import Schedule
 
 _PLANS = draw, draw_clones, draw_forks, draw_large_states, draw_newcomers, draw_old_images, draw_restarts, draw_tidying
-PLANS = {plan.__name__: plan for plan in (*_PLANS, draw_slow_links)}
+PLANS = {plan.__name__: plan for plan in (*_PLANS, draw_regions, draw_slow_links)}
 
 
 def main() -> int:

@@ -164,6 +164,25 @@ def draw_slow_links(seed: int) -> Plan:
     )
 
 
+def draw_regions(seed: int) -> Plan:
+    """Return a plan with a busy mesh of distant replicas, in which single links stall, lag or are thin for a while.
+
+    Replicas then wait for pasts that were only named, and must ask other peers for them. Snapshots are pipelined.
+    """
+    plan = (draw, draw_newcomers, draw_restarts, draw_forks)[seed % 4](seed)
+    random = Random(f"regions {seed}")
+    links = {"stall": random.choice([1.0, 3.0]), "delay": random.choice([0.0, 2.0]), "thin": random.choice([0.0, 2.0])}
+    return replace(
+        plan,
+        shape="mesh",
+        settings=Settings(batch_bytes=random.choice([200, 128 * 1024]), piece_bytes=random.choice([100, 256 * 1024])),
+        faults=NetworkFaults((0.07, 0.08), through_bytes=plan.faults.through_bytes),
+        seconds=random.choice([10, 20]),
+        pause_seconds=0.05,
+        weights=plan.weights | links | {"write": 60.0},
+    )
+
+
 def draw_restarts(seed: int) -> Plan:
     """Return a plan in which replicas often restart, frequently without a connection, and continue their logs.
 

@@ -6,6 +6,7 @@ from random import Random
 from typing import ClassVar, Literal
 
 from replication.testing.backups import Backups
+from replication.testing.network import Pair
 from replication.testing.plan import Plan
 from replication.testing.simulated_replica import SimulatedReplica
 from replication.testing.simulation import Simulation
@@ -160,8 +161,26 @@ class Troubles:
                 self.simulation.network.block(other, replica.replica_id)
 
     def _one_way(self) -> None:
+        self.simulation.network.block(*self._direction())
+
+    def _stall(self) -> None:
+        """Hold back the messages of one direction, as TCP does while it repeats a lost packet."""
+        until = self.simulation.time.now + self._random.choice([0.3, 2.0, 8.0])
+        self.simulation.network.stalled_until[self._direction()] = until
+
+    def _delay(self) -> None:
+        self._for_a_while(self.simulation.network.delays, self._random.choice([0.1, 0.5, 2.0]))
+
+    def _thin(self) -> None:
+        self._for_a_while(self.simulation.network.rates, self._random.choice([2_500, 25_000]))
+
+    def _for_a_while(self, by_direction: dict[Pair, float], value: float) -> None:
+        by_direction[direction := self._direction()] = value
+        self.simulation.time.after(self._random.choice([2.0, 10.0]), by_direction.pop, direction, None)
+
+    def _direction(self) -> Pair:
         sender, receiver = self._random.sample(sorted(self.plan.names), 2)
-        self.simulation.network.block(sender, receiver)
+        return sender, receiver
 
     def _part(self) -> None:
         """Divide the replicas into two groups."""
@@ -269,6 +288,9 @@ class Troubles:
         "compact": _compact,
         "cut": _cut,
         "one way": _one_way,
+        "stall": _stall,
+        "delay": _delay,
+        "thin": _thin,
         "part": _part,
         "heal": _mend,
         "crash": _crash,

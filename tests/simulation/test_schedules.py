@@ -10,6 +10,7 @@ import time
 import pytest
 
 import replication.testing
+from replication.core.links.neighbours import Neighbours
 from replication.testing import (
     Schedule,
     SimulationError,
@@ -19,6 +20,7 @@ from replication.testing import (
     draw_large_states,
     draw_newcomers,
     draw_old_images,
+    draw_regions,
     draw_restarts,
     draw_slow_links,
     draw_tidying,
@@ -29,7 +31,7 @@ QUICK_SEEDS = 96
 SOAK_PARTS = 20 if FULL else 4
 
 SOAK_SEEDS = {draw: 2600, draw_newcomers: 600, draw_restarts: 400, draw_tidying: 600, draw_clones: 600, draw_forks: 600}
-SOAK_SEEDS |= {draw_old_images: 600, draw_slow_links: 400}
+SOAK_SEEDS |= {draw_old_images: 600, draw_slow_links: 400, draw_regions: 400}
 """How many seeds of each plan a full run tries."""
 
 BROKEN_ONCE = [47, 70, 91, 237, 262, 367, 629, 722, 744, 770, 855]
@@ -77,6 +79,14 @@ def test_replicas_converge_when_an_entry_that_its_writer_has_lost_arrives_after_
 
 def test_no_promise_is_broken_while_replicas_restart_repeatedly():
     run_all(range(12), draw_restarts)
+
+
+@pytest.mark.slow
+def test_no_promise_is_broken_while_single_links_stall_and_other_peers_must_send_their_entries(monkeypatch):
+    fallbacks, note_late = [], Neighbours.note_late
+    monkeypatch.setattr(Neighbours, "note_late", lambda *arguments: fallbacks.append(note_late(*arguments)))
+    run_all(range(8), draw_regions)
+    assert len(fallbacks) > 8
 
 
 def test_no_promise_is_broken_while_disks_are_cloned_and_any_backup_is_restored():

@@ -158,3 +158,22 @@ async def test_keys_that_were_never_stored_are_not_looked_up_one_by_one():
         assert b.store.state_loads < 10
         await b.replicator.checkpoint()
         assert len(await b.store.states(limit=1_000)) == 100
+
+
+async def test_callers_that_wait_for_the_same_page_of_the_log_read_it_once(monkeypatch):
+    async def read_slowly(**options):
+        starts.append(options["after"])
+        await anyio.lowlevel.checkpoint()
+        return await read_log(**options)
+
+    async with running() as a, running(log_id="b~01") as b:
+        for number in range(3):
+            await increment(a, f"key-{number}")
+        starts, read_log = [], b.store.read_log
+        monkeypatch.setattr(b.store, "read_log", read_slowly)
+        monkeypatch.setattr(type(b.store.log_tail), "covers", lambda *_: False)
+        await send(a.store, b.store)
+        async with anyio.create_task_group() as tasks:
+            for _ in range(40):
+                tasks.start_soon(value_of, b, "key-2", GCounter)
+        assert (starts, await value_of(b, "key-2", GCounter)) == ([0], 1)

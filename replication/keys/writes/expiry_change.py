@@ -21,10 +21,12 @@ class ExpiryChange(NamedTuple):
         register: the hidden key that holds the time.
         plan: takes the state of the register, and returns its change; None if it needs none. It is called before the
             key is changed, so if it raises, nothing is written. The change that it returns must not raise.
+        needs_change: whether the time stays as it is if the key does not change.
     """
 
     register: str
     plan: Callable[[KeyState], RegisterChange | None]
+    needs_change: bool = False
 
 
 class OtherExpiryError(Exception):

@@ -1,0 +1,149 @@
+"""Homes on each store, also in workers that open the journal beside its node."""
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import anyio
+import pytest
+
+from calliope import Journal
+from calliope.copying import back_up, restore
+from calliope.domain import HomeError, Rejection, homes
+from calliope.streams import site as sites
+from replication import Node
+from replication.spaces import Hub, Reader
+from tests.helpers import nats, postgres
+from tests.helpers.waiting import until
+from tests.unit.replication.homes.box_office import FOLLOWERS, Sold, halls, projection, sell
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
+
+ANY_PORT = "127.0.0.1:0"
+
+
+@pytest.fixture(params=["sqlite", "postgres", "nats"])
+def urls(request, tmp_path) -> Iterator[list[str]]:
+    """The journal of the home, and an empty one that replaces it."""
+    if request.param == "sqlite":
+        yield [str(tmp_path / name) for name in ("berlin.db", "new.db")]
+    elif request.param == "postgres":
+        server = request.getfixturevalue("postgres_url")
+        yield [postgres.url_of_schema(server, postgres.new_schema()) for _ in range(2)]
+    else:
+        with nats.own_server() as running:
+            yield [nats.url_of_journal(running.url, nats.new_journal()) for _ in range(2)]
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    """A context in which a command gives up at once."""
+
+    async def refusal(repository, match: str) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(homes, "CATCH_UP_SECONDS", 0.01)
+            with pytest.raises(HomeError, match=match):
+                await repository.execute("hall", Sold(8))
+
+    return refusal
+
+
+def lisbon_in(folder: Path, **options) -> Node:
+    return Node.open(folder / "lisbon.db", replica_id="lisbon", **options)
+
+
+async def test_a_worker_decides_at_its_home_and_waits_on_a_new_disk(urls, tmp_path, impatient, monkeypatch):
+    monkeypatch.setattr(homes, "CATCH_UP_SECONDS", 120)
+    async with lisbon_in(tmp_path, listen=ANY_PORT) as lisbon:
+        peers = [lisbon.address]
+        async with Journal.open(urls[0]) as worker, Node.open(urls[0], replica_id="berlin", peers=peers) as berlin:
+            await halls(worker, "berlin").execute("hall", Sold(8))
+            await berlin.wait_until_held("all", timeout=120)
+            with pytest.raises(HomeError, match="only its home 'lisbon'"):
+                await halls(worker, "lisbon").execute("hall", Sold(1))
+    async with Journal.open(urls[1]) as worker:
+        await impatient(halls(worker, "berlin"), "no node has run")
+    async with Node.open(urls[1], replica_id="berlin", peers=peers) as berlin, Journal.open(urls[1]) as worker:
+        await impatient(halls(worker, "berlin"), "journal is new")
+        async with lisbon_in(tmp_path, listen=ANY_PORT) as lisbon:
+            berlin.remove_peer(peers[0])
+            berlin.add_peer(lisbon.address)
+            with pytest.raises(Rejection):
+                await halls(worker, "berlin").execute("hall", Sold(8))
+
+
+@pytest.mark.parametrize("follower", FOLLOWERS)
+async def test_a_worker_of_a_listening_home_on_a_new_disk_repeats_no_effect(urls, tmp_path, follower, monkeypatch):
+    monkeypatch.setattr(sites, "FRESH_SECONDS", 3_600)  # the worker cannot rely on its next look at the site
+    mails = []
+    async with (
+        Node.open(urls[0], replica_id="berlin", listen=ANY_PORT) as berlin,
+        lisbon_in(tmp_path, peers=[berlin.address]) as lisbon,
+    ):
+        await sell(lisbon, "sale")  # before the claim, so it also arrives before it
+        await lisbon.sync()
+        async with follower(berlin.journal, mails, home="berlin").running():
+            await until(lambda: mails)
+        await lisbon.sync()
+    async with Node.open(urls[1], replica_id="berlin", listen=ANY_PORT) as berlin, Journal.open(urls[1]) as worker:
+        with pytest.raises(HomeError, match="take_over"), anyio.fail_after(120):  # noqa: PT012 - the run ends it
+            async with follower(worker, mails, home="berlin").running():
+                await sell(berlin, "new sale")
+                await until(lambda: len(mails) == 2)
+                async with lisbon_in(tmp_path, peers=[berlin.address]):
+                    await anyio.sleep_forever()
+    assert len(mails) == 2
+
+
+async def test_a_worker_does_not_decide_on_a_restored_journal_before_its_node_starts(tmp_path, impatient):
+    async with Node.open(tmp_path / "berlin.db", replica_id="berlin") as berlin:
+        await sell(berlin, "hall")
+    await back_up(tmp_path / "berlin.db", tmp_path / "backup")
+    await restore(tmp_path / "backup", tmp_path / "restored.db")
+    async with Journal.open(tmp_path / "restored.db") as worker:
+        await impatient(halls(worker, "berlin"), "was restored, and its node has not started")
+        async with Node.open(tmp_path / "restored.db", replica_id="berlin"):  # no member is there to catch up with
+            assert (await halls(worker, "berlin").execute("hall", Sold(1))).state == 8
+
+
+@pytest.mark.parametrize("change", ["mode", "copied back"])
+async def test_a_cut_off_home_waits_only_if_its_files_may_be_an_older_copy(tmp_path, change, impatient):
+    (folder := tmp_path / "berlin").mkdir()
+    async with lisbon_in(tmp_path, listen=ANY_PORT) as lisbon:
+        for copy in ("first", "second"):
+            async with Node.open(folder / "berlin.db", replica_id="berlin", peers=[lisbon.address]) as berlin:
+                await berlin.sync()
+                await sell(berlin, "hall")
+            shutil.copytree(folder, tmp_path / copy)
+    if change == "mode":
+        for file in folder.iterdir():
+            file.chmod(file.stat().st_mode)
+    else:
+        shutil.rmtree(folder)
+        shutil.copytree(tmp_path / "first", folder)
+    async with Node.open(folder / "berlin.db", replica_id="berlin") as berlin:
+        if change == "mode":
+            assert (await halls(berlin.journal, "berlin").execute("hall", Sold(8))).state == 0
+        else:
+            await impatient(halls(berlin.journal, "berlin"), "may have lost data")
+
+
+async def test_commands_at_the_node_read_no_facts(tmp_path, monkeypatch):
+    monkeypatch.setattr(sites, "FRESH_SECONDS", 0)
+    async with lisbon_in(tmp_path, listen=ANY_PORT) as lisbon:
+        with monkeypatch.context() as patch:
+            patch.setattr(sites, "last_restore", None)  # each read of the site calls it
+            assert (await halls(lisbon.journal, "lisbon").execute("hall", Sold(1))).state == 9
+
+
+async def test_a_hub_and_a_reader_can_be_homes(tmp_path):
+    async with Hub.open(tmp_path / "hub", listen=ANY_PORT) as hub:
+        await hub.registry.add_space("shop")
+        secret = await hub.registry.add_device("shop", "kitchen", reader=True)
+        options = {"cluster": "shop", "replica_id": "kitchen", "secret": secret, "peers": [hub.address]}
+        async with hub.space("shop") as space, Reader.open(tmp_path / "kitchen.db", **options) as kitchen:
+            await sell(space.node, "sale")
+            async with projection(kitchen.journal, printed := [], home="kitchen").running():
+                await until(lambda: printed)
+            await kitchen.journal.event_stream("notes", Sold).persist(Sold(1))
+    assert printed == ["sale"]

@@ -107,6 +107,12 @@ compression_option = click.option(
 )
 @click.option("--files", "files_folder", metavar="FOLDER", help="For the files of records.  [default: JOURNAL-files]")
 @click.option("--keep-files/--no-keep-files", default=None, help="Download all files.  [default: with --listen]")
+@click.option(
+    "--local",
+    multiple=True,
+    metavar="PREFIX",
+    help="Let other processes write plain streams with this prefix, which no other replica holds; repeatable.",
+)
 @archive_option
 @click.option(
     "--archive-after-days",
@@ -157,6 +163,7 @@ def run_node(
     keys: str | None = None,
     files_folder: str | None = None,
     keep_files: bool | None = None,
+    local: tuple[str, ...] = (),
     archive: str | None = None,
     archive_after_days: int | None = None,
     leave_on_stop: bool = False,
@@ -223,6 +230,7 @@ def run_node(
             archive=archive,
             files=files_folder,
             keep_files=keep_files,
+            local=local,
         )
     log_to_terminal(log_level.upper())
     log_mistakes(mistakes)

@@ -89,6 +89,7 @@ async def show_about(request: web.Request) -> web.Response:
         "title": (request.app[SETTINGS].title or journal.location) if sees_all else "",
         "duplicate_ids": node.duplicate_ids if node is not None and sees_all else [],
         "forks": node.forks if node is not None and sees_all else [],
+        "homes": node._site_keeper.reports if node is not None and sees_all else [],  # noqa: SLF001 - not for users
         "fault": str(faults_of(journal.store)),
         "head": await journal.head(),
         "replica_id": None if node is None else node.replica_id,

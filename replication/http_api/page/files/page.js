@@ -80,6 +80,7 @@ function draw() {
       <main>${page.problem ? warning(page.problem) : nothing}<div class="outcome" role="status" tabindex="-1">${page.outcome}</div>
         ${page.about?.fault ? warning(`Storage fault: ${page.about.fault}.`) : nothing}
         ${page.about?.forks.map(warning)}
+        ${page.about?.homes.map((report) => warning(`Homes: ${report}.`))}
         ${page.about?.duplicate_ids.map(duplicateNotice)}
         ${view === "followers" || !page.parked ? nothing : notice()}
         ${view === "followers" || !page.failedErasures ? nothing : erasureNotice}${page.view}</main>`,

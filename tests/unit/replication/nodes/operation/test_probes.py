@@ -160,3 +160,14 @@ async def test_two_sides_that_have_removed_each_other_fail_both_probes(network):
             assert (answer["status"], answer["error"]) == ("split", a.split)
         shown = await status_of(opened)
         assert (shown.exit_code, "have removed each other" in shown.output) == (1, True)
+
+
+@pytest.mark.slow
+async def test_the_status_and_the_page_say_why_a_home_waits(network):
+    async with node_of(network, "a", "b") as a, api_of(a) as opened:
+        assert "home  a home at this replica waits: this journal is new" in (await status_of(opened)).stdout
+        assert "this journal is new" in (await opened.get("/ui/data/about"))["homes"][0]
+        async with node_of(network, "b"):
+            await a.sync()
+        assert "home" not in (await status_of(opened)).stdout
+        assert (await opened.get("/ui/data/about"))["homes"] == []

@@ -50,7 +50,7 @@ class Cluster:
         """Start the node and the application of a machine."""
         self._loop.expect(f"the start of {machine.name}")
         peers = [name for name in self.machines if name != machine.name]
-        await machine.start(self._subject.open_app, peers, self._subject.settings)
+        await machine.start(self._subject.open_app, peers, self._subject.settings, self._subject.local)
 
     async def stop(self, machine: Machine) -> None:
         """Stop a machine. In a strict story, raise the error of a task that has died unnoticed."""

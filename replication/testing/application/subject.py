@@ -49,3 +49,4 @@ class Subject:
     is_strict: bool
     patience_seconds: float = 0
     writes_endlessly: bool = False
+    local: Sequence[str] = ()

@@ -15,7 +15,7 @@ from typing import Any
 
 from calliope.domain.processes.events import CommandParked, ProcessEvent
 from calliope.domain.processes.parts import PROCESS
-from calliope.domain.reacting.follower_log import FollowerLog
+from calliope.domain.reacting.follower_log import HELD, FollowerLog
 from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.parked import Parked
 from calliope.domain.reacting.partitions import Divisions
@@ -47,7 +47,7 @@ class ParkedEvents:
             if log.follower in _logs_of(follower := _whole_of(log.follower, divisions), divisions):
                 found |= {(follower, at): replace(each, follower=follower) for at, each in log.parked.items()}
         parked = list(found.values())
-        parked += [former async for former in self._former_commands() if former.position not in known]
+        parked += [former async for former in self._former_commands(known)]
         return sorted(parked, key=lambda each: (each.position, each.follower))
 
     async def retry(self, parked: Parked) -> None:
@@ -86,12 +86,14 @@ class ParkedEvents:
             self._logs[follower] = FollowerLog.of(self._journal, follower)
         return self._logs[follower]
 
-    async def _former_commands(self) -> AsyncIterator[Parked]:
+    async def _former_commands(self, known: set[int]) -> AsyncIterator[Parked]:
         """Yield the commands that are still parked and that an earlier version did not write to a log."""
         types = CommandParked | ReceptorParked
         async for record in self._journal.records(
             types=(CommandParked, ReceptorParked), event_type=types, skip_removed=True
         ):
+            if record.position in known or record.data.error == HELD:  # each of the others costs a read of its stream
+                continue
             stream: Any = own_stream(self._journal, record.stream_id, ProcessEvent | ReceptorEvent)
             later = await stream.query(after=record.sequence_number, skip_removed=True).run_collect()
             if all(getattr(event, "command_id", None) != record.data.command_id for event in later):

@@ -27,7 +27,7 @@ from calliope.domain.outbox.restores import checked_state, count_batch, heed_res
 from calliope.domain.outbox.rows import Row
 from calliope.domain.outbox.storing import Storing
 from calliope.domain.outbox.table import ParkedRow, Table
-from calliope.domain.outbox.uncommitted import warn_of_test_case
+from calliope.domain.outbox.uncommitted import problem_of_test_case
 from calliope.domain.reacting.leader_election import Turn, TurnLostError, queued
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import ERROR_CHARACTERS_MAX, storable
@@ -100,10 +100,11 @@ class Relay:
 
         Raises:
             OutboxError: a row is parked; the rows that need not wait for it were moved. Or the outbox does not exist,
-                or feeds another journal.
+                or feeds another journal. Or Django's `TestCase` has added rows, which it never commits.
             Exception: a database is unavailable. Calling again is safe.
         """
-        warn_of_test_case(self._name)
+        if problem := problem_of_test_case(self._name):
+            raise OutboxError(problem)
         async with self._table() as table:
             outbox_id = (await checked_state(table, self._journal)).outbox_id
             through = await table.last_id()
@@ -140,7 +141,10 @@ class Relay:
         outbox_id, has_warned = None, False
         async with self._table() as table:
             while not stop.requested:
-                has_warned = has_warned or warn_of_test_case(self._name)
+                # Only a warning: an application may start its relay in each test, also in those that do not need it.
+                if not has_warned and (problem := problem_of_test_case(self._name)):
+                    has_warned = True
+                    _logger.warning("%s", problem)
                 try:
                     outbox_id = outbox_id or await self._begin(table)
                     if not await table.is_idle():

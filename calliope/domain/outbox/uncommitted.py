@@ -1,17 +1,14 @@
-"""Warns a relay of rows that were added in Django's `TestCase`, which never commits them.
+"""Tells a relay of rows that were added in Django's `TestCase`, which never commits them.
 
 The relay runs in another thread than the test, and Django has a connection for each thread. So `add` notes the test's
 transaction here.
 """
 
-import logging
 from typing import Any
 from weakref import WeakKeyDictionary
 
 _added: WeakKeyDictionary[object, tuple[list[object], set[str]]] = WeakKeyDictionary()
 """For each `atomic` block of a test: the open blocks of its connection, and the outboxes that got a row in it."""
-
-_logger = logging.getLogger(__name__)
 
 
 def note_row(connection: Any, table: str) -> None:
@@ -21,13 +18,11 @@ def note_row(connection: Any, table: str) -> None:
         _added.setdefault(of_tests[-1], (blocks, set()))[1].add(table)
 
 
-def warn_of_test_case(table: str) -> bool:
-    """Log a warning if a `TestCase` that is still running has added a row to an outbox; return whether it has."""
-    has_added = any(block in blocks and table in tables for block, (blocks, tables) in _added.copy().items())
-    if has_added:
-        _logger.warning(
-            "this test has added rows to outbox %s, but a relay moves only committed rows. Django's TestCase never"
-            " commits: use TransactionTestCase, or pytest's django_db(transaction=True)",
-            table,
-        )
-    return has_added
+def problem_of_test_case(table: str) -> str:
+    """Return a message if a `TestCase` that is still running has added a row to an outbox; otherwise an empty text."""
+    if not any(block in blocks and table in tables for block, (blocks, tables) in _added.copy().items()):
+        return ""
+    return (
+        f"this test has added rows to outbox {table}, but a relay moves only committed rows. Django's TestCase never"
+        " commits: use TransactionTestCase, or pytest's django_db(transaction=True)"
+    )

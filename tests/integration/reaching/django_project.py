@@ -17,7 +17,7 @@ from sqlalchemy import Column, MetaData, Table, select
 from sqlalchemy.dialects.postgresql import JSONB
 
 from calliope import Journal
-from calliope.domain import Outbox, Projection, in_thread
+from calliope.domain import Outbox, OutboxError, Projection, in_thread
 from calliope.domain.reacting.outages import is_outage
 from calliope.domain.sql_view import SqlView
 from tests.helpers.outboxes import Placed
@@ -79,13 +79,12 @@ async def relay() -> None:
 
 
 class Orders(TestCase):
-    def test_1_a_relay_warns_of_the_rows_of_this_test(self) -> None:
+    def test_1_a_relay_refuses_to_catch_up_with_the_rows_of_this_test(self) -> None:
         OUTBOX.add(connection, "order", Placed(8))
-        with self.assertLogs("calliope") as logged:
+        with self.assertRaisesRegex(OutboxError, "use TransactionTestCase"):  # noqa: PT027 - Django runs this test
             asyncio.run(relay())
-        assert "use TransactionTestCase" in logged.output[0]
 
-    def test_2_but_not_of_those_of_an_earlier_test(self) -> None:
+    def test_2_but_not_with_those_of_an_earlier_test(self) -> None:
         with self.assertNoLogs("calliope", "WARNING"):
             asyncio.run(relay())
 

@@ -92,6 +92,13 @@ async def test_a_held_command_that_the_code_cannot_read_is_parked(journal):
     assert await billed(journal) == [2]
 
 
+async def test_listing_what_is_parked_reads_no_stream_for_each_held_command(journal, monkeypatch):
+    async with failing(journal, [1]).running():
+        await order(journal, Ordered(1), Ordered(2), Ordered(3))
+    monkeypatch.delattr("calliope.domain.parked.own_stream")
+    assert len(await ParkedEvents(journal).all()) == 1
+
+
 async def test_a_failure_outside_a_repository_holds_nothing(journal):
     office = Office([ValueError("invalid address")])
     async with receptor(journal, deliver=office, attempts=1).running():

@@ -25,7 +25,7 @@ from calliope.events.defaults.layouts import (
     layout_of,
     nesting_fields,
 )
-from calliope.events.defaults.renamings import possible_renamings, would_lose
+from calliope.events.defaults.renamings import is_stored_as, possible_renamings, would_lose
 from calliope.events.defaults.shadows import Shadows, Sort
 from calliope.events.payload import Decoder, converter_of, current_decoder, decoder_from
 from calliope.events.upcasting import upcasted
@@ -99,7 +99,7 @@ class DefaultsCheck:
         for shadow in self._of_payloads:
             try:
                 shadow(payloads)
-            except (msgspec.ValidationError, TypeError):  # TypeError: a key is an object
+            except (msgspec.DecodeError, TypeError):  # also if the key of a dict is an object
                 continue
             return
         self._examine(decode_untyped(payloads), events, checks_names=True)
@@ -129,13 +129,16 @@ class DefaultsCheck:
         self._doubtful = doubtful
 
     def _shadow(self, sort: Sort, skipped: Any) -> Any:
-        return Shadows(sort, skipped).of_many(self._class)
+        try:
+            return Shadows(sort, skipped).of_many(self._class)
+        except (TypeError, ValueError):  # msgspec refuses some of pydantic's aliases; all payloads are examined then
+            return list[None]
 
 
 @lru_cache(CLASSES_REMEMBERED_MAX)
 def check_of(event_class: type) -> DefaultsCheck | None:
     """Return the check for a class; None if neither it nor a class in it has a default."""
-    fields = fields_within(event_class)
+    fields = list(fields_within(event_class))
     return DefaultsCheck(event_class, fields) if any(each.has_default for each in fields) else None
 
 
@@ -172,12 +175,21 @@ def _examine_object(declared: type, stored: dict[str, Any], value: Any, *, check
                 f"lacks the field {field.key!r}, and a factory in `pydantic.Field` works only in a BaseModel. Give"
                 f" {owner}.{field.name} a constant default, or use `dataclasses.field`"
             )
-        if field.name not in given and varies(field, value):
+        if field.name not in given and not _is_aliased(declared, field, stored, value) and varies(field, value):
             raise WrongDefaultError(
                 f"lacks the field {field.key!r}, and the default factory of {owner}.{field.name} gives another value in"
                 f" each read. Give it a constant default, as in `{field.name}: … | None = None`, or raise the version"
                 " and fill it in an upcaster"
             )
+
+
+def _is_aliased(declared: type, field: StoredField, stored: dict[str, Any], value: Any) -> bool:
+    """Return whether a field was read from an unknown key. Inside a model, pydantic gives a dataclass aliases too."""
+    layout = layout_of(declared)
+    if field.varies is False or layout is None:
+        return False
+    unknown = stored.keys() - {each.key for each in layout.fields}
+    return any(is_stored_as(getattr(value, field.name, None), stored[key], field.hint) for key in unknown)
 
 
 @lru_cache(KEY_LISTS_REMEMBERED_MAX)

@@ -4,7 +4,7 @@
 """
 
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from types import UnionType
@@ -69,6 +69,8 @@ class Layout:
 
 def _layout_of(declared: Any) -> Layout | None:
     if is_pydantic(declared) and hasattr(declared, "model_fields"):
+        if not getattr(declared, "__pydantic_complete__", True):  # it names a class that is defined after it
+            declared.model_rebuild(raise_errors=False)
         fields = [_of_model(name, info) for name, info in declared.model_fields.items() if not info.exclude]
         return Layout(tuple(fields), "value" if getattr(declared, "__pydantic_root_model__", False) else "map")
     if issubclass(declared, msgspec.Struct):
@@ -187,23 +189,30 @@ def type_arguments_of(hint: Any) -> list[Any]:
     return [argument for each in (hint, *bases) for argument in get_args(each)]
 
 
-def fields_within(hint: Any) -> list[StoredField]:
-    """Return the fields of all classes that a value of a type may contain."""
-    found: list[StoredField] = []
-    waiting = [hint]
-    seen: dict[int, Any] = {}  # it keeps the types alive, so that no other object gets one of their ids
-    while waiting:
-        part = waiting.pop()
-        if id(part) in seen:
+def fields_within(hint: Any) -> Iterator[StoredField]:
+    """Yield the fields of all classes that a value of a type may contain, each once."""
+    parts, seen, classes = [hint], set[Any](), set[type]()
+    for part in parts:  # the list grows, and keeps the types alive, so that no other object gets one of their ids
+        if (key := _key_of(part)) in seen:
             continue
-        seen[id(part)] = part
+        seen.add(key)
         for each in alternatives_of(part):
-            if (declared := class_of(each)) is not None:
-                layout = layout_of(declared)
-                fields = () if layout is None else layout.fields
-                found += fields
-                waiting += [*type_arguments_of(each), *(field.hint for field in fields)]
-    return list(dict.fromkeys(found))
+            if (declared := class_of(each)) is None:
+                continue
+            parts += type_arguments_of(each)
+            if declared not in classes and (layout := layout_of(declared)) is not None:
+                classes.add(declared)
+                parts += [field.hint for field in layout.fields]
+                yield from layout.fields
+
+
+def _key_of(hint: Any) -> Any:
+    """Return what identifies a type. A generic alias that contains itself unfolds to new, equal objects for ever."""
+    try:
+        hash(hint)
+    except TypeError:  # such as an Annotated type with a dict in its metadata
+        return id(hint)
+    return hint
 
 
 def has_defaults(hint: Any) -> bool:

@@ -84,7 +84,7 @@ def would_lose(field: StoredField, stored: Any, read: Any) -> bool:
     """Return whether a stored value could be one of a field, and differs from what the field reads as."""
     if isinstance(stored, dict) and SEALED in stored:  # only the check of code, which has no keys, meets these
         return _could_be(field.hint, stored.get(IN_PLACE))
-    return _could_be(field.hint, stored) and not _is_stored_as(read, stored, field.hint)
+    return _could_be(field.hint, stored) and not is_stored_as(read, stored, field.hint)
 
 
 def _could_be(hint: Any, stored: Any) -> bool:
@@ -112,7 +112,8 @@ def _is_of_kind(hint: Any, stored: Any) -> bool:
     return declared is not msgspec.UnsetType and type(stored) in (kinds or (str, int, float))
 
 
-def _is_stored_as(read: Any, stored: Any, hint: Any) -> bool:
+def is_stored_as(read: Any, stored: Any, hint: Any) -> bool:
+    """Return whether a decoded value of a type is the same as a stored one."""
     try:
         return bool(decode_untyped(msgspec.msgpack.encode(read, enc_hook=_plain)) == stored) or bool(
             msgspec.convert(stored, hint) == read  # such as Decimal("0.00") and Decimal(0)

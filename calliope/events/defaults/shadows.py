@@ -10,6 +10,7 @@ Invariant: a shadow may reject a harmless payload, which only costs time. It nev
 """
 
 from collections.abc import Collection, Mapping
+from enum import Enum
 from functools import reduce
 from operator import or_
 from typing import Any, Literal, get_args, get_origin
@@ -147,4 +148,5 @@ def _possible_tags(layout: Layout | None) -> dict[str, Any]:
     if layout.tag is not None:
         return dict([layout.tag])
     literals = {each.key: get_args(each.hint) for each in layout.fields if get_origin(each.hint) is Literal}
-    return {key: values[0] for key, values in literals.items() if len(values) == 1}
+    tags = {key: values[0] for key, values in literals.items() if len(values) == 1}
+    return {key: tag.value if isinstance(tag, Enum) else tag for key, tag in tags.items()}

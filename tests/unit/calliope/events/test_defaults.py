@@ -14,7 +14,8 @@ import attrs
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypedDict
+from pydantic.alias_generators import to_camel
+from typing_extensions import TypeAliasType, TypedDict
 
 from calliope import EventDecodingError, Journal, UntypedEvent, event, upcast
 from calliope.events.defaults import checking
@@ -86,7 +87,19 @@ async def read_as(event_type, *stored):
         return read
 
 
+class Packed(pydantic.BaseModel):
+    parcel: "Parcel"
+
+
+class Parcel(pydantic.BaseModel):
+    weight: int = 0
+
+
 class TestRenamedField:
+    async def test_it_is_refused_in_a_model_that_is_defined_later(self):
+        with pytest.raises(EventDecodingError, match="'mass' where Parcel has 'weight'"):
+            await read_as(Packed, UntypedEvent("Packed", {"parcel": {"mass": 3}}))
+
     async def test_it_is_refused_with_both_names_and_the_position(self, make):
         before = make("Sold", [("price", int), ("discount", int, 0)])
         after = make("Sold", [("price", int), ("rebate", int, 0)])
@@ -363,6 +376,22 @@ class TestAddedFactory:
             await journal.event_stream("sales", UntypedEvent).persist(stored)
             read = await journal.event_stream("sales", Sold | Paid).query().run_collect()
         assert list(map(type, read)) == [Sold, Paid]
+
+
+async def test_unusual_classes_read_their_own_events():
+    line = of_dataclasses("Line", [("line_id", UUID, Made(uuid4)), ("unit_price", int, 0)])
+    shelf = make_dataclass("Shelf", [("row", int)], frozen=True)
+
+    class Sold(pydantic.BaseModel, alias_generator=to_camel, populate_by_name=True):
+        first_line: line
+        note: str = pydantic.Field("", alias='a "note"')
+
+    class Tree(pydantic.BaseModel):
+        root: TypeAliasType("Nested", list[T], type_params=(T,))[line]
+
+    stocked = make_dataclass("Stocked", [("lines", dict[shelf, line])])
+    for each in (Sold(first_line=line(unit_price=3)), Tree(root=[line()]), stocked({shelf(1): line()})):
+        assert await read_as(type(each), each) == [each]
 
 
 async def test_usual_events_are_not_examined_in_python(make, monkeypatch):

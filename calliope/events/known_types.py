@@ -7,8 +7,11 @@ from calliope.errors import UnknownEventTypeError
 from calliope.event import decorated_classes, place_of
 from calliope.events import document_part as document_part  # registers its class, which only an extra uses
 from calliope.events.bases import bases_of
-from calliope.events.codec import EventCodec, renaming_hint
+from calliope.events.codec import EventCodec, marked_classes, renaming_hint
+from calliope.limits import RESERVED_TYPES
 from calliope.personal.keyring import Keyring
+from calliope.personal.payloads import has_marks
+from calliope.runtime.recent import Recent
 from calliope.stores.record import StoredRecord, StoredType
 
 
@@ -31,6 +34,7 @@ class KnownTypes:
         self.keyring = keyring
         self._by_type: dict[StoredType, EventCodec[Any]] = {}
         self._codecs_seen = 0
+        self._marked: Recent[tuple[str, int], list[type]] = Recent(1_024)
 
     def decode(self, record: StoredRecord) -> Any:
         """Return the event of a record.
@@ -61,6 +65,14 @@ class KnownTypes:
         used = used if any(used) else [EventCodec(each).class_of(name) for each in self._searched]
         found = [event_class for event_class in used if event_class is not None] or decorated_classes(name)
         return list({place_of(event_class): event_class for event_class in found}.values())
+
+    def marked(self, name: str) -> list[type]:
+        """Return the classes with personal fields that the program has for a stored type."""
+        if name.startswith(RESERVED_TYPES):
+            return []
+        if (key := (name, len(self._codecs))) not in self._marked:  # a search for an unknown type takes long
+            self._marked[key] = list(filter(has_marks, self._any_classes_of(name)))
+        return list(dict.fromkeys([*self._marked[key], *marked_classes(name)]))
 
     def knows(self, name: str) -> bool:
         """Return whether a stored type has a class."""

@@ -19,9 +19,9 @@ from calliope.stores.restoring import last_restore
 NOT_CHECKED = (
     "not checked: backups of keys and views, views and copies on which no worker reports, views restored without their"
     " offset or a moment ago, views that copy personal data from other views (look them up in the journal, and add"
-    " on_forgotten), materialized views, and the doubts of other replicas (ask each of them). If the journal and its"
-    " keys both went back to a plain copy, run every projection once, and erase the person from targets that cannot"
-    " be rebuilt"
+    " on_forgotten), materialized views that read through functions, unencrypted events whose classes this program"
+    " lacks, and the doubts of other replicas (ask each of them). If the journal and its keys both went back to a plain"
+    " copy, run every projection once, and erase the person from targets that cannot be rebuilt"
 )
 """What no answer can rule out, because it leaves no trace in this journal."""
 

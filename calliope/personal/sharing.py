@@ -1,7 +1,7 @@
 """What readers and writers of replicated streams need from `calliope.shared_keys`, which is itself built on streams."""
 
-from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import Protocol, TypeVar
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, Protocol, TypeVar
 
 T = TypeVar("T")
 
@@ -28,8 +28,8 @@ class Arrivals(Protocol):
 class Encrypting(Protocol):
     """Encrypts with keys that other replicas receive."""
 
-    async def encoded(self, encode: Callable[[], T], replica_id: str, subjects: Iterable[str]) -> T:
-        """Return the result of a function that encodes events of these subjects. It may be called several times."""
+    async def encoded(self, encode: Callable[[], T], replica_id: str, needs: Mapping[str, Any]) -> T:
+        """Return the result of a function that encodes events with these `Needs`. It may be called several times."""
         ...
 
     def encrypted(self, content: bytes, subjects: Sequence[str]) -> bytes:

@@ -9,6 +9,7 @@ from calliope.errors import JournalError
 from calliope.personal.forgetting import Erasures, KeysDestroyed
 from calliope.personal.keyring import Keyring
 from calliope.shared_keys.forgotten import Forgotten
+from calliope.shared_keys.keyless import KeylessPeople
 from calliope.shared_keys.shared_keys import SharedKeys
 from calliope.shared_keys.stream import KeyStream
 from calliope.shared_keys.writing import WritingKeys
@@ -40,5 +41,6 @@ async def open_keys(
         codecs.sharing = WritingKeys(shared)
         await shared.catch_up()
         await shared.enrol(node_id)
+    keyring.forgotten_among = KeylessPeople(erasures, shared).among
     await to_thread.run_sync(keyring.begin, frozenset(erasures.recorded))
     return erasures, shared

@@ -5,12 +5,13 @@ A writer never waits for another replica: if no key of a person is here, it make
 Invariant: a key is durable in the key store, and then in the ledger, before an event that needs it is written.
 """
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import TypeVar
 
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.forgetting import in_portions
+from calliope.personal.needs import Need, subjects_with_keys
 from calliope.runtime.waking import SharedReads
 from calliope.shared_keys.events import KeysMade, NewKey, new_key, person_of
 from calliope.shared_keys.shared_keys import SharedKeys
@@ -28,9 +29,9 @@ class WritingKeys:
         self._lacking: set[str] = set()
         self._wanted: set[str] = set()
 
-    async def encoded(self, encode: Callable[[], T], replica_id: str, subjects: Iterable[str]) -> T:
+    async def encoded(self, encode: Callable[[], T], replica_id: str, needs: Mapping[str, Need]) -> T:
         """Return the result of `encode`. If it lacked keys, make them and call it again."""
-        people = set(subjects)
+        people = await subjects_with_keys(self._shared.keyring, needs, Need.KEY_UNLESS_FORGOTTEN)
         while True:
             await self._fetch(people)
             self._lacking = lacking = set[str]()

@@ -43,7 +43,9 @@ class Codecs:
         except TypeError:  # it has no hash, like the list [A, B]; `EventCodec` says what an event type is
             codec = None
         if codec is None:
-            codec = self._codecs[event_type] = EventCodec(event_type, self._names, self._keyring)
+            codec = self._codecs[event_type] = EventCodec(
+                event_type, self._names, self._keyring, None, self.known.marked
+            )
         return codec
 
     def replicated(self, event_type: Any) -> EventCodec[Any]:
@@ -54,7 +56,9 @@ class Codecs:
         except TypeError:  # as in `plain`
             codec = None
         if codec is None:
-            codec = self._codecs[key] = EventCodec(event_type, self._names, self._keyring, self.sharing)
+            codec = self._codecs[key] = EventCodec(
+                event_type, self._names, self._keyring, self.sharing, self.known.marked
+            )
         return codec
 
     def decoder(

@@ -85,7 +85,7 @@ async def test_a_relay_that_stalls_in_its_append_to_nats_reports_a_repeated_row(
 
 @pytest.mark.parametrize("store", ["postgres", "nats"])
 async def test_after_a_restore_only_rows_whose_streams_lost_events_are_parked(postgres_url, tmp_path, store):
-    shop = Shop(tmp_path / "shop.db")
+    shop = Shop(tmp_path / "shop.db", strict_order=False)
     with ExitStack() as stack:
         if store == "nats":
             place = nats.url_of_journal(stack.enter_context(nats.server()), nats.new_journal())

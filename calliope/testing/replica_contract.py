@@ -120,6 +120,20 @@ class ReplicaContract(ReplicaStateContract):
         assert (await whole_log(replica))[-1].changes[-1].observed == unread.records[0].version
         assert await everything(replica) == [*unread.records, *appended.records]
 
+    async def test_a_resolution_loses_no_unread_event(self, replica: ReplicaStore) -> None:
+        request = append_of("s", b"1", kind="replicated")
+        first = await replica.append_replicated(request, writing_of("lisbon"))
+        conflict = dict(first.observed)
+        resolving = msgspec.structs.replace(writing_of("berlin", conflict), resolves=conflict)
+        beside = await replica.append_replicated(request, writing_of("oslo"))
+        with pytest.raises(ExpectedVersionError):  # it would replace Oslo's event
+            await replica.append_replicated(request, msgspec.structs.replace(resolving, follows_journal=True))
+        resolution = await replica.append_replicated(request, resolving)
+        assert resolution.concurrent == beside.records
+        with pytest.raises(ExpectedVersionError):  # Berlin has settled the conflict
+            await replica.append_replicated(request, msgspec.structs.replace(resolving, replica_id="rome"))
+        assert await everything(replica) == [*first.records, *beside.records, *resolution.records]
+
     async def test_an_empty_page_does_not_call_the_id_of_another_kind_unused(self, replica: ReplicaStore) -> None:
         await replica.append(append_of("plain"))
         await replica.append_replicated(append_of("s", kind="replicated"), writing_of())

@@ -7,7 +7,7 @@ from pathlib import Path
 
 CALLS = "/^(write|pwrite64|sendfile|copy_file_range|fsync|fdatasync|(open|mkdir|link|unlink|rename)(at2?)?|rmdir)$"
 
-DISPENSABLE = ("-shm", "-mark", "-node", "lock")
+DISPENSABLE = ("-shm", "-mark", "-node", "-node-run", "lock")
 """The endings of files that a power failure may take."""
 
 

@@ -58,6 +58,45 @@ def test_three_nodes_share_quorums_deletions_erasures_and_offline_writes(release
     lisbon.do("wait_until_forgotten", people[0])
 
 
+@pytest.mark.releases("0.12.0")
+def test_deletions_beside_renewals_end_equal_and_keep_the_time_once_all_are_upgraded(old, new, site):
+    berlin = site.node("berlin").start(new)
+    lisbon = site.node("lisbon", peers=[berlin]).start(new)
+    oslo = site.node("oslo", peers=[berlin, lisbon]).start(old)
+    everyone = berlin, lisbon, oslo
+
+    def contest(prefix: str, deleter: Replica) -> None:
+        """Berlin renews two keys offline. Then both are deleted, and Oslo gives one of them a permanent value."""
+        session, licence = f"{prefix}/session", f"{prefix}/licence"
+        for key in (session, licence):
+            oslo.do("update", key, "ORSet", "add", "old", expires_after=HOUR, replicas=3)
+        berlin.go_offline(new)
+        berlin.do("update", session, "ORSet", "add", "new", expires_after=HOUR)
+        berlin.do("expire", licence, HOUR)
+        for key in (session, licence):
+            deleter.do("delete", key)
+        deleter.do("wait_until_held", 2)
+        oslo.do("update", licence, "ORSet", "add", "permanent")
+        berlin.restart(new)
+        for each in everyone:
+            each.do("wait_until_held", 3)
+
+    contest("by new", lisbon)
+    contest("by old", oslo)
+    oslo.restart(new)
+    lisbon.do("get", "nothing", "ORSet", replicas=3)
+    contest("upgraded", lisbon)
+    values = {"session": ["new"], "licence": ["permanent"]}
+    kept = {f"{prefix}/{key}": value for prefix in ("by new", "by old", "upgraded") for key, value in values.items()}
+    assert [each.do("keys") for each in everyone] == [kept] * 3
+
+    site.ahead_seconds = 2 * HOUR
+    del kept["upgraded/session"]
+    for each in everyone:
+        each.stop()
+    assert [each.start(code).do("keys") for each, code in zip(everyone, (new, new, old), strict=True)] == [kept] * 3
+
+
 def test_a_time_of_expiry_that_the_other_release_has_renewed_or_cancelled_erases_nothing(releases, site, ledger):
     one, other = releases
     berlin = site.node("berlin").start(one)

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from calliope import RecordedEvent
-from calliope.domain import AtLeastOnce, JournalOffsets, Projection, Receptor, Repository, Send
+from calliope.domain import AtLeastOnce, JournalOffsets, Projection, Receptor, Repository, Send, all_stand
 from examples.auction.auction import (
     AUCTION,
     Auction,
@@ -67,7 +67,9 @@ def announcing(node: Node, announce: Announce) -> Projection[Announce]:
 @asynccontextmanager
 async def running(node: Node, announce: Announce) -> AsyncIterator[Auctions]:
     """Run the workers of a site during the block, and provide its auctions."""
-    auctions: Auctions = Repository(node.journal, AUCTION, Event, prefix=PREFIX, replica_id=node.replica_id)
+    auctions: Auctions = Repository(
+        node.journal, AUCTION, Event, prefix=PREFIX, replica_id=node.replica_id, conflict_policy=all_stand
+    )
     async with AsyncExitStack() as workers:
         await workers.enter_async_context(finishing(node, auctions).running())
         if node.replica_id == ANNOUNCER:  # every site receives the event, and would announce it too

@@ -10,6 +10,7 @@ from calliope.domain.errors import HomeError
 from calliope.domain.homes import EVERY_SITE, awaited_site, is_away, watch_of
 from calliope.journal import Journal
 from calliope.stores.versioned import checked_replica_id
+from calliope.streams.site import Site
 
 Event = TypeVar("Event")
 
@@ -26,6 +27,15 @@ def one_home(state: object, change: Change[Event], stream_id: str = "") -> Seque
         f" each other (change {change.id} of replica {change.replica_id!r}): its home has moved or lost events, or"
         " differs between sites. All events are kept. Pass a conflict_policy at all sites to say which of them count"
     )
+
+
+def check_alone(site: Site) -> None:
+    """Raise `ValueError` in a cluster, for a repository that has a `replica_id` but neither a home nor a policy."""
+    if site.is_shared:
+        raise ValueError(
+            "with replica_id alone, every replica decides by itself, and together they can break any rule of decide."
+            " Pass home= to let one replica decide, or a conflict_policy; with all_stand, every change counts"
+        )
 
 
 class AggregateHomes:

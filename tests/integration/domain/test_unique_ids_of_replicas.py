@@ -67,9 +67,7 @@ async def test_the_copies_of_a_migration_are_booked_again_unless_their_tag_is_ig
             await manual.migrate(berlin, "account-", "shared-account-")
         async with Node.open(tmp_path / "lisbon.db", replica_id="lisbon", peers=[berlin.address]) as lisbon:
             await berlin.wait_until_held(2)
-            shared = Repository(
-                lisbon.journal, manual.ACCOUNT, manual.Paid, prefix="shared-account-", replica_id="lisbon"
-            )
+            shared = Repository(lisbon.journal, manual.ACCOUNT, manual.Paid, prefix="shared-account-", home="lisbon")
             await shared.execute("ada", manual.Paid(3))
             await lisbon.wait_until_held(2)
             await book(kind, berlin.journal, manual.Paid, booked, ignored_tag)

@@ -112,9 +112,7 @@ def check_migration(program=MIGRATION, **options):
         return await completes(page.migrate(node, "account-", "shared-account-"), turns) and node.replica_id == "a"
 
     async def each_event_is_copied_once(node, calls):
-        accounts = Repository(
-            node.journal, page.ACCOUNT, page.Paid, prefix="shared-account-", replica_id=node.replica_id
-        )
+        accounts = Repository(node.journal, page.ACCOUNT, page.Paid, prefix="shared-account-", home="a")
         balances = [(await accounts.load(name)).state for name in ("ada", "ben")]
         assert balances in (
             [[1101, 10]] if of("migrate", calls)[0] else [[0, 0], [1, 0], [1, 10], [101, 10], [1101, 10]]

@@ -40,6 +40,15 @@ def checked_home(home: str | None) -> str | None:
     return home if home in (None, EVERY_SITE) else checked_replica_id(home)
 
 
+def check_alone(site: Site, title: str) -> None:
+    """Raise `ValueError` in a cluster, for a follower or a repeating job that has no `home`."""
+    if site.is_shared:
+        raise ValueError(
+            f"{title} would run at every replica that starts it, also at one that is cut off. Pass home= with the id of"
+            " the one replica that shall run it: where it has run so far, if it has. Or pass home=EVERY_SITE"
+        )
+
+
 def is_away(site: Site, home: str) -> bool:
     """Return whether a site is known to be another one than a home. A journal in memory is every home."""
     return site.replica_id not in ("", home)

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from calliope import RecordedEvent
-from calliope.domain import AtLeastOnce, JournalOffsets, Projection, Receptor, Repository, Send, all_stand
+from calliope.domain import EVERY_SITE, AtLeastOnce, JournalOffsets, Projection, Receptor, Repository, Send, all_stand
 from examples.auction.auction import (
     AUCTION,
     Auction,
@@ -48,13 +48,14 @@ def finishing(node: Node, auctions: Auctions) -> Receptor[SiteFinished]:
         events=SiteFinished,
         commands=Finish | DeclareWinner,
         deliver=auctions.execute,
+        home=EVERY_SITE,
     )
 
 
 def announcing(node: Node, announce: Announce) -> Projection[Announce]:
     """Return the worker that announces each winner."""
     target = AtLeastOnce(announce, JournalOffsets(node.journal))
-    projection = Projection("announcing", node.journal, target, depends_on_order=False)
+    projection = Projection("announcing", node.journal, target, depends_on_order=False, home=ANNOUNCER)
 
     @projection.on(WinnerDeclared)
     async def declared(record: RecordedEvent[WinnerDeclared], announce: Announce) -> None:
@@ -72,6 +73,5 @@ async def running(node: Node, announce: Announce) -> AsyncIterator[Auctions]:
     )
     async with AsyncExitStack() as workers:
         await workers.enter_async_context(finishing(node, auctions).running())
-        if node.replica_id == ANNOUNCER:  # every site receives the event, and would announce it too
-            await workers.enter_async_context(announcing(node, announce).running())
+        await workers.enter_async_context(announcing(node, announce).running())
         yield auctions

@@ -6,7 +6,15 @@ import anyio
 from anyio.abc import TaskGroup
 
 from calliope.domain.errors import HomeError
-from calliope.domain.homes import EVERY_SITE, awaited_site, checked_home, is_away, report_missing_homes, watch_of
+from calliope.domain.homes import (
+    EVERY_SITE,
+    awaited_site,
+    check_alone,
+    checked_home,
+    is_away,
+    report_missing_homes,
+    watch_of,
+)
 from calliope.domain.reacting.stop import Stop, Work, run_work
 from calliope.journal import Journal
 from calliope.runtime.waking import first_of
@@ -22,6 +30,8 @@ class JobHomes:
     async def is_here(self, job_id: str, home: str | None, *, repeats: bool) -> bool:
         """Return whether a job runs at this replica. `Scheduler.schedule` describes the errors."""
         title = f"job {job_id!r}"
+        if home is None and repeats:
+            check_alone(self._watch.site, title)
         if checked_home(home) not in (None, EVERY_SITE):
             assert home is not None
             site = await awaited_site(self._watch, lambda site: site.replica_id or not site.behind, title)

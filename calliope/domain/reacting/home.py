@@ -18,6 +18,7 @@ from calliope.domain.errors import HomeError
 from calliope.domain.homes import (
     EVERY_SITE,
     awaited_site,
+    check_alone,
     checked_home,
     is_away,
     report_missing_homes,
@@ -65,8 +66,14 @@ class FollowerHome:
         self._outages = Outages(self._title, is_outage=is_journal_away)
         self._is_first = False
 
+    def check_placed(self) -> None:
+        """Raise `ValueError` if the follower is in a cluster, and its program does not say where it runs."""
+        if not self._is_placed:
+            check_alone(self._watch.site, self._title)
+
     def only(self, work: Work) -> Work:
         """Return work that idles at other replicas, and pauses while its home is behind."""
+        self.check_placed()
         return partial(self._run, work) if self._home else work
 
     async def run(self, work: Callable[[], Awaitable[None]], stop: Stop, begun: anyio.Event) -> None:
@@ -76,10 +83,12 @@ class FollowerHome:
             if not stop.requested:
                 await work()
 
+        self.check_placed()
         await (run_work(self.only(unless_stopped), stop, begun) if self._home else work())
 
     async def once(self, work: Callable[[], Awaitable[None]]) -> None:
         """Do work that ends by itself, if this is the home. Raise `HomeError` if the home stays behind."""
+        self.check_placed()
         if not self._home:
             return await work()
         while not self._is_away(await self._settled()):

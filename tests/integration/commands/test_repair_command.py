@@ -71,7 +71,9 @@ async def test_the_steps_of_the_manual_lose_nothing():
         await members.persist(Joined("17", "ada@example.org"))
         await node.journal.event_stream("drawer", Joined).persist(Joined("18", "grace@example.org"))
         await Timers(node.journal, "reminders").set("tea", after=timedelta(days=1))
-        await Scheduler(node.journal, "office", {"report": nothing}).schedule("daily", "report", Every(timedelta(1)))
+        await Scheduler(node.journal, "office", {"report": nothing}).schedule(
+            "daily", "report", Every(timedelta(1)), home="till"
+        )
 
     await fork(common, kept, lost, keys=True)
     before = Path("till/journal.db").read_bytes()

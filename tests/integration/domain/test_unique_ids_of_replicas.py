@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from calliope import Journal
-from calliope.domain import Process, ProcessManager, Receptor, Repository, Send
+from calliope.domain import EVERY_SITE, Process, ProcessManager, Receptor, Repository, Send
 from replication import Node
 from tests.helpers.manual import programs_in
 from tests.helpers.waiting import until
@@ -39,7 +39,7 @@ async def book(kind: str, journal: Journal, paid: type, booked: dict[str, int], 
     def correlate(record: Any) -> str | None:
         return None if ignored_tag in record.tags else "all"
 
-    options: Any = {"events": paid, "commands": paid, "deliver": deliver, "unique_ids": True}
+    options: Any = {"events": paid, "commands": paid, "deliver": deliver, "home": EVERY_SITE, "unique_ids": True}
     process = Process(0, correlate, lambda _, event: Send(event, to="ledger"), lambda state, _: state)
     follower = Receptor(journal, "book", react, **options)
     before = list(booked.values()).count(LAST)

@@ -9,7 +9,18 @@ from functools import partial
 from itertools import count
 
 from calliope import Journal, JournalBusyError, RecordedEvent, StorageError, event
-from calliope.domain import Complete, Decider, Effect, Process, ProcessManager, Projection, Repository, Send, SqlView
+from calliope.domain import (
+    EVERY_SITE,
+    Complete,
+    Decider,
+    Effect,
+    Process,
+    ProcessManager,
+    Projection,
+    Repository,
+    Send,
+    SqlView,
+)
 from calliope.domain.reacting.outages import Outages
 from crdts import GSet
 from replication import Node
@@ -167,7 +178,7 @@ async def _started(stack: AsyncExitStack, name: str, url: str, database: object)
         lambda record, rows: rows.write("INSERT INTO orders VALUES (:p, :i)", p=record.position, i=record.data.order_id)
     )
     deliver = Repository(journal, BILLS, Billed).execute
-    saga = ProcessManager(journal, "billing", BILLING, events=Ordered, commands=Bill, deliver=deliver)
+    saga = ProcessManager(journal, "billing", BILLING, events=Ordered, commands=Bill, deliver=deliver, home=EVERY_SITE)
     await stack.enter_async_context(projection.running())
     await stack.enter_async_context(saga.running())
     return Worker(name, journal, view)

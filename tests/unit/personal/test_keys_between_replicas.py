@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from msgspec import json
 
 from calliope import KeyPendingError, KeyStoreError, UntypedEvent
-from calliope.domain import InMemory, ProcessManager, Projection, Receptor, Send
+from calliope.domain import EVERY_SITE, InMemory, ProcessManager, Projection, Receptor, Send
 from calliope.event_log import export_json_lines
 from calliope.shared_keys import shared_keys
 from calliope.shared_keys.events import KeysWanted, PeopleForgotten, StoredKeyEvent, new_key, person_of
@@ -78,7 +78,9 @@ async def test_a_follower_waits_for_a_late_key(cluster, early, caplog, kind):
         return Send(Welcome(record.data.customer_id, record.data.email), to="mails")
 
     logic = react if kind is Receptor else WELCOMING
-    follower = kind(early.journal, "mails", logic, events=Registered | Reminded, commands=Welcome, deliver=deliver)
+    follower = kind(
+        early.journal, "mails", logic, events=Registered | Reminded, commands=Welcome, deliver=deliver, home=EVERY_SITE
+    )
     async with follower.running():
         await logged("waits", caplog)
         async with cluster.node("a", "b"):

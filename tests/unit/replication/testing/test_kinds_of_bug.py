@@ -8,7 +8,7 @@ from uuid import uuid4
 import pytest
 
 from calliope import JournalClosedError
-from calliope.domain import AtLeastOnce, JournalOffsets, Projection
+from calliope.domain import EVERY_SITE, AtLeastOnce, JournalOffsets, Projection
 from crdts import GCounter, LWWRegister
 from replication.testing import check_application
 from tests.unit.replication.testing.stories import SMALL, count, long_story_of, open_node, story_of, visits, with_task
@@ -111,7 +111,7 @@ def with_projection(handle):
     @asynccontextmanager
     async def open_app(node, _folder):
         target = AtLeastOnce(node, JournalOffsets(node.journal))
-        projection = Projection("receipts", node.journal, target, depends_on_order=False)
+        projection = Projection("receipts", node.journal, target, depends_on_order=False, home=EVERY_SITE)
         projection.on(Sold)(handle)
         async with projection.running() if node.replica_id == "a" else nullcontext():
             yield node

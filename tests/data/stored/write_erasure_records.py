@@ -21,7 +21,9 @@ WRITTEN_AT = 1_700_000_000_000_000
 
 async def write(folder: Path) -> None:
     """Replica a confirms the notice about ada, but not the one about grace."""
-    async with Node.open(folder / "shop.db", replica_id="b", listen="127.0.0.1:0", keys=folder / "keys.db") as b:
+    async with Node.open(
+        folder / "shop.db", replica_id="b", listen="127.0.0.1:0", keys=folder / "keys.db", local=["alan"]
+    ) as b:
         alans = b.journal.event_stream("alan", Happened)
         for number, event in enumerate([Moved("alan", "GB"), *[Registered("alan", "alan@example.org")] * 2], 1):
             await alans.persist(event)

@@ -36,7 +36,7 @@ async def run(tmp_path):
         async with Journal.open(tmp_path / name / "oslo.db") as journal:
             if not await journal.head():
                 await buy(journal, name)
-        async with Node.open(tmp_path / name / "oslo.db", replica_id="oslo", peers=[rome.address]) as oslo:
+        async with Node.open(tmp_path / name / "oslo.db", replica_id="oslo", peers=[rome.address], local=[""]) as oslo:
             with anyio.fail_after(60):
                 await oslo.journal.live_records(await rome.journal.head(), event_type=Bought).run_first()
             yield oslo.journal

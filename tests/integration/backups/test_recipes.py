@@ -143,7 +143,7 @@ async def test_the_recipe_for_a_node_on_postgres_restores_a_replica_that_catches
         return node.journal.replicated_event_stream("people", Joined, replica_id=node.replica_id, follows="observed")
 
     async with Node.open("memory://", replica_id="lisbon", listen="127.0.0.1:0", keys="memory://") as lisbon:
-        options = {"replica_id": "berlin", "peers": [lisbon.address], "keys": "keys.db"}
+        options = {"replica_id": "berlin", "peers": [lisbon.address], "keys": "keys.db", "local": ["plain"]}
         async with Node.open(first, **options) as berlin:
             await berlin.journal.event_stream("plain", Joined).persist(Joined("eve", "eve@example.org"))
             await people(berlin).persist(Joined("ada", "ada@example.org"))

@@ -50,7 +50,7 @@ def saved(kind: str) -> dict[str, dict[str, Any]]:
 
 
 def till(**options: Any) -> Node:
-    return Node.open("till/journal.db", replica_id="till", mark_file="till/mark", **options)
+    return Node.open("till/journal.db", replica_id="till", mark_file="till/mark", local=["drawer"], **options)
 
 
 def server(**options: Any) -> Node:

@@ -104,7 +104,9 @@ async def serve() -> None:
         login = {"cluster": "acme", "replica_id": "till", "secret": await hub.registry.add_device("acme", "till")}
         for person in ("ada", "grace"):
             async with (
-                Node.open("till.db", peers=[hub.address], keys="keys.db", mark_file="till.mark", **login) as till,
+                Node.open(
+                    "till.db", peers=[hub.address], keys="keys.db", mark_file="till.mark", local=["guests"], **login
+                ) as till,
                 Records.open(till, "till.index") as records,
             ):
                 sales = await records.collection("sales", Sold)

@@ -60,7 +60,9 @@ async def test_a_failed_write_is_shown_until_something_is_written(tmp_path, monk
     layer = FaultyFileLayer()
     async with (
         MemoryNetwork() as network,
-        Node(layer.journal(tmp_path / "a.db"), network.transport("a", address="a"), replica_id="a") as node,
+        Node(
+            layer.journal(tmp_path / "a.db"), network.transport("a", address="a"), replica_id="a", local=["notes"]
+        ) as node,
         api_of(node) as api,
     ):
         await notes(node.journal).persist(Jotted("first"), event_id="1")

@@ -58,14 +58,16 @@ async def test_the_copies_of_a_migration_are_booked_again_unless_their_tag_is_ig
     manual, tmp_path, caplog, kind, ignored_tag, expected
 ):
     booked: dict[str, int] = {}
-    async with Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0") as berlin:
+    async with Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0", local=[""]) as berlin:
         plain = Repository(berlin.journal, manual.ACCOUNT, manual.Paid, prefix="account-")
         await plain.execute("ada", manual.Paid(100))
         await plain.execute("ada", manual.Paid(20), command_id="request-2")
         await book(kind, berlin.journal, manual.Paid, booked, ignored_tag)
         for _ in range(2):
             await manual.migrate(berlin, "account-", "shared-account-")
-        async with Node.open(tmp_path / "lisbon.db", replica_id="lisbon", peers=[berlin.address]) as lisbon:
+        async with Node.open(
+            tmp_path / "lisbon.db", replica_id="lisbon", peers=[berlin.address], local=["day"]
+        ) as lisbon:
             await berlin.wait_until_held(2)
             shared = Repository(lisbon.journal, manual.ACCOUNT, manual.Paid, prefix="shared-account-", home="lisbon")
             await shared.execute("ada", manual.Paid(3))
@@ -88,7 +90,7 @@ async def test_a_request_that_two_replicas_have_stored_counts_once(manual, tmp_p
     booked: dict[str, int] = {}
     async with Node.open(tmp_path / "lisbon.db", replica_id="lisbon") as lisbon:
         await pay(lisbon)
-    async with Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0") as berlin:
+    async with Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0", local=["day"]) as berlin:
         await pay(berlin)
         async with Node.open(tmp_path / "lisbon.db", replica_id="lisbon", peers=[berlin.address]) as lisbon:
             await lisbon.wait_until_held(2)

@@ -189,7 +189,7 @@ async def running_service(url: str, database: object) -> AsyncIterator[Service]:
     """Run the service during a block, and then check what it has stored. A part that fails ends the block."""
     async with AsyncExitStack() as stack:
         peer = await stack.enter_async_context(Node.open("memory://", replica_id="peer", listen="127.0.0.1:0"))
-        node = await stack.enter_async_context(Node.open(url, replica_id="node", peers=[peer.address]))
+        node = await stack.enter_async_context(Node.open(url, replica_id="node", peers=[peer.address], local=[""]))
         workers = [await _started(stack, name, url, database) for name in ("anna", "ben")]
         service = Service(workers, node, peer)
         async with asyncio.TaskGroup() as tasks:

@@ -70,7 +70,7 @@ async def test_a_replica_on_a_server_exchanges_keys_and_forgets(served, postgres
     keys = postgres.url_of_schema(postgres_url, postgres.new_schema())
     with served(tmp_path) as (url, folder):
         async with (
-            Node.open(url, replica_id="a", listen="127.0.0.1:0", keys=keys) as a,
+            Node.open(url, replica_id="a", listen="127.0.0.1:0", keys=keys, local=["local"]) as a,
             Node.open("memory://", replica_id="b", peers=[a.address], keys="memory://") as b,
         ):
             local = a.journal.event_stream("local", Happened)

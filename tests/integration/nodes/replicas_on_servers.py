@@ -239,7 +239,7 @@ async def check_that_a_removed_replica_refuses_other_processes(url: str) -> None
         Journal.open(url) as other,
     ):
         stream = other.replicated_event_stream("s", Written, replica_id="clerk", follows="observed")
-        async with Node.open(url, replica_id="oslo", peers=[berlin.address]) as oslo:
+        async with Node.open(url, replica_id="oslo", peers=[berlin.address], local=["plain"]) as oslo:
             await stream.persist(Written("before"))
             await same([berlin, other])
             await oslo.leave(PATIENCE_SECONDS)

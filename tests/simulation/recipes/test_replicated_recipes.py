@@ -118,7 +118,9 @@ def check_migration(program=MIGRATION, **options):
             [[1101, 10]] if of("migrate", calls)[0] else [[0, 0], [1, 0], [1, 10], [101, 10], [1101, 10]]
         )
 
-    check_application(only_node, {migrate: {"turns": TURNS}}, each_event_is_copied_once, prepare=pay, **options)
+    check_application(
+        only_node, {migrate: {"turns": TURNS}}, each_event_is_copied_once, prepare=pay, local=["account-"], **options
+    )
 
 
 EVENTS_PAGE = "docs/replicas/replicated-events.md"

@@ -1,11 +1,32 @@
 """In a cluster, a program must say which site decides, runs an effect, or alone keeps a stream."""
 
+import asyncio
+import gzip
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from calliope.domain import Every, InMemory, Once, Projection, Repository, Scheduler, all_stand
+from calliope import Journal, Query
+from calliope.domain import (
+    Decisions,
+    Every,
+    InMemory,
+    Once,
+    OutboxError,
+    Projection,
+    Repository,
+    Scheduler,
+    Timers,
+    all_stand,
+)
+from calliope.event_log import LogRow, import_rows
+from calliope.stores.record import NO_ATTRIBUTES
+from replication import Node
+from replication.transports.memory import MemoryNetwork
+from tests.helpers.outboxes import Shop, in_journal
+from tests.helpers.samples import STORED
 from tests.unit.replication.homes.box_office import FOLLOWERS, HALL, Sold, projection
+from tests.unit.replication.http_api.http_nodes import api_of, node_of
 from tests.unit.replication.nodes.operation.clusters import in_virtual_time
 
 
@@ -51,3 +72,89 @@ async def test_views_and_single_jobs_need_no_home_but_effects_and_repeating_jobs
     with pytest.raises(ValueError, match="job 'bill' would run at every replica"):
         await scheduler.schedule("bill", "bill", Every(timedelta(hours=1)))
     assert await scheduler.job("bill") is None
+
+
+async def persist(journal: Journal, stream_id: str) -> None:
+    await journal.event_stream(stream_id, Sold).persist(Sold(1))
+
+
+async def persist_all(journal: Journal, stream_id: str) -> None:
+    await journal.persist_all(journal.event_stream(stream_id, Sold).change(Sold(1)))
+
+
+async def execute_together(journal: Journal, stream_id: str) -> None:
+    repository = Repository(journal, HALL, Sold)
+    commands = [repository.execute(stream_id, Sold(1)) for _ in range(5)]
+    for outcome in await asyncio.gather(*commands, return_exceptions=True):
+        if isinstance(outcome, Exception):
+            raise outcome
+
+
+async def decide(journal: Journal, stream_id: str) -> None:
+    decisions = Decisions(journal, HALL, Sold, reads=lambda command: Query(types=Sold), stream=lambda _: stream_id)
+    await decisions.execute(Sold(1))
+
+
+async def import_log(journal: Journal, stream_id: str) -> None:
+    await import_rows(journal, [LogRow(1, stream_id, journal._codecs.plain(Sold).new_event(Sold(1), NO_ATTRIBUTES))])
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+@pytest.mark.parametrize("write", [persist, persist_all, execute_together, decide, import_log])
+@pytest.mark.parametrize("process", ["node", "worker"])
+async def test_only_declared_plain_streams_are_written_in_a_cluster(tmp_path, write, process):
+    opened = Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0", local=["cache-"])
+    async with opened as node, Journal.open(tmp_path / "berlin.db") as worker:
+        journal = node.journal if process == "node" else worker
+        with pytest.raises(ValueError, match="stream 'hall' is plain, so no other replica would hold it"):
+            await write(journal, "hall")
+        assert await journal.streams("hall").run_collect() == []
+        await write(journal, "cache-1")
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+@pytest.mark.parametrize("options", [{}, {"listen": "127.0.0.1:0", "local": [""]}], ids=["alone", "declared"])
+async def test_a_running_worker_writes_once_its_node_allows_it(tmp_path, options):
+    async with Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0"):
+        pass
+    async with Journal.open(tmp_path / "berlin.db") as worker:
+        with pytest.raises(ValueError, match="is plain"):
+            await persist(worker, "hall")
+        async with Node.open(tmp_path / "berlin.db", replica_id="berlin", **options):
+            await persist(worker, "hall")
+
+
+@pytest.mark.parametrize("local", ["cache-", [1], None])
+def test_local_must_be_a_list_of_prefixes(local):
+    with pytest.raises(TypeError, match="local must be a list of prefixes"):
+        Node.open("memory://", replica_id="berlin", local=local)
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+async def test_an_outbox_parks_the_rows_of_a_stream_that_is_not_declared(tmp_path):
+    shop = Shop(tmp_path / "shop.db")
+    shop.add("cache-1", 1)
+    shop.add("order-1", 2)
+    async with Node.open("memory://", replica_id="berlin", listen="127.0.0.1:0", local=["cache-"]) as node:
+        with pytest.raises(OutboxError, match="stream 'order-1' is plain"):
+            await shop.relay(node.journal).catch_up()
+        assert await in_journal(node.journal) == [1]
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+async def test_an_http_client_writes_a_plain_stream_only_if_it_names_that_kind():
+    async with MemoryNetwork() as network, node_of(network, "berlin", local=()) as node, api_of(node) as berlin:
+        await berlin.post("/streams/notes/events", type="Noted", kind="plain")
+        assert "is plain" in (await berlin.post("/streams/notes/events", 400, type="Noted"))["error"]
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+async def test_a_timer_of_the_first_release_needs_no_declaration(tmp_path):
+    (tmp_path / "berlin.db").write_bytes(gzip.decompress((STORED / "1e82fc6" / "domain.db.gz").read_bytes()))
+    async with Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0") as node:
+        assert await Timers(node.journal, "reminders").cancel("open")

@@ -88,6 +88,7 @@ async def _opened() -> EventStore:
 
 def node_of(network: MemoryNetwork, replica_id: str, peers: tuple[str, ...] = (), **options) -> Node:
     transport = network.transport(replica_id, address=replica_id)
+    options.setdefault("local", [""])
     return Node(Journal(_opened), transport, replica_id=replica_id, peers=peers, **options)
 
 

@@ -23,6 +23,7 @@ class Cluster:
     def __init__(self, network: MemoryNetwork, tasks) -> None:
         self.network = network
         self.settings = Settings(gossip_interval_seconds=1.0)
+        self.local: list[str] = []
         self.nodes: dict[str, Node] = {}
         self.stores: dict[str, MemoryStore] = {}
         self._tasks = tasks
@@ -43,7 +44,13 @@ class Cluster:
             transport = self.network.transport(name, address=name)
             stop, stopped = self._stopping[name] = anyio.Event(), anyio.Event()
             async with Node(
-                journal, transport, replica_id=name, peers=peers, settings=self.settings, listens=listens
+                journal,
+                transport,
+                replica_id=name,
+                peers=peers,
+                settings=self.settings,
+                listens=listens,
+                local=self.local,
             ) as node:
                 task_status.started(node)
                 await stop.wait()

@@ -114,6 +114,7 @@ async def test_the_error_counts_the_entries_that_were_not_handed_over(cluster):
 @pytest.mark.parametrize("has_plain_stream", [False, True])
 @in_virtual_time
 async def test_a_node_that_has_left_warns_of_its_plain_streams(cluster, caplog, has_plain_stream):
+    cluster.local = ["orders"]
     _, b = await cluster.form("ab", keys=True)
     if has_plain_stream:
         await b.journal.event_stream("orders", UntypedEvent).persist(UntypedEvent("Placed", 1))

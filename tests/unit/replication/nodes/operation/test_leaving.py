@@ -26,7 +26,9 @@ async def network():
 
 def node_of(network, name, *peers, url="memory://", keys=None):
     journal = Journal.open(url, keys=keys)
-    return Node(journal, network.transport(name, address=name), replica_id=name, peers=peers, settings=QUICK)
+    return Node(
+        journal, network.transport(name, address=name), replica_id=name, peers=peers, settings=QUICK, local=["plain"]
+    )
 
 
 async def count(node, replicas=1):

@@ -232,6 +232,19 @@ def outbox() -> Diagram:
     return diagram
 
 
+def home() -> Diagram:
+    """Berlin is the home of a hall, and decides. Lisbon and Oslo keep its events and can read it."""
+    diagram = Diagram(NARROW, 270)
+    diagram.text((200, 20), "commands")
+    diagram.line((200, 34), (200, 63), "arrow")
+    diagram.box((200, 96), (230, 60), "Berlin: the home", "decides, also while it is cut off", kind="accent")
+    for name, start, x in (("Lisbon", 160, 102), ("Oslo", 240, 298)):
+        diagram.line((start, 128), (x, 177), "arrow")
+        diagram.box((x, 216), (176, 72), name, "keeps the events, and reads", "refuses commands")
+    diagram.text((200, 156), "events", "note")
+    return diagram
+
+
 def hub_with_spaces() -> Diagram:
     """A hub with two spaces, each with its own journal. Each device connects to one space. A reader only receives."""
     diagram = Diagram(740, 300)
@@ -353,7 +366,7 @@ def path_of_one_update() -> Diagram:
 def drawings() -> dict[str, str]:
     """Return the content of each file."""
     of_core = (journal_positions, node_and_peers, version_vectors, majorities)
-    functions = (*of_core, hub_with_spaces, log_and_mark, rebuild, outbox, path_of_one_update)
+    functions = (*of_core, home, hub_with_spaces, log_and_mark, rebuild, outbox, path_of_one_update)
     return {f"{draw.__name__.replace('_', '-')}.svg": draw().svg(draw.__doc__ or "") for draw in functions}
 
 

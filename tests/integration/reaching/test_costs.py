@@ -58,7 +58,7 @@ async def journal():
 def openings(monkeypatch):
     """Gets an item whenever a projection opens its view."""
     views, open_view = [], StoredView.open
-    monkeypatch.setattr(StoredView, "open", lambda view: views.append(view) or open_view(view))
+    monkeypatch.setattr(StoredView, "open", lambda view, **options: views.append(view) or open_view(view, **options))
     return views
 
 

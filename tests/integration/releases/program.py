@@ -24,7 +24,7 @@ from typing import Annotated, Any
 import calliope
 import crdts
 import replication
-from calliope.domain import Change, Decider, Repository
+from calliope.domain import AtLeastOnce, Change, Decider, JournalOffsets, Projection, Repository
 from calliope.personal import Personal
 from replication import Node, Settings
 from replication.spaces import Hub, Reader
@@ -120,6 +120,24 @@ class NodeCommands:
 
     async def reserve(self, seat: str, guest: str) -> None:
         await self._halls().execute("hall", Reserved(seat, guest))
+
+    async def reserve_at_home(self, seat: str, guest: str) -> dict[str, str]:
+        """Reserve a seat of the hall, whose home is this node, and return the hall."""
+        halls = Repository(self._node.journal, HALL, Reserved, home=self._node.replica_id)
+        return (await halls.execute("hall", Reserved(seat, guest))).state
+
+    async def mail_at_home(self) -> list[str]:
+        """Return the guests for which a projection with this node as its home has no mail yet."""
+        journal, guests = self._node.journal, []
+        target = AtLeastOnce(guests, JournalOffsets(journal))
+        mails = Projection("mails", journal, target, depends_on_order=False, home=self._node.replica_id)
+        mails.on(Reserved)(lambda record, guests: guests.append(record.data.guest))
+        await mails.catch_up()
+        return guests
+
+    async def guests(self) -> list[str]:
+        """Return the guests of all reservations in the journal."""
+        return [each.data.guest async for each in self._node.journal.records(types=Reserved, event_type=Reserved)]
 
     async def edit_seat(self, seat: str, guest: str, **options: Any) -> None:
         """Reserve a seat with a new handle that has read nothing. The options are for `replicated_event_stream`."""

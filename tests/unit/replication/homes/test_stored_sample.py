@@ -1,0 +1,27 @@
+"""The site, a claim and the marks of homes, as the first release with homes has stored them."""
+
+import gzip
+
+import pytest
+
+from calliope import Journal
+from calliope.domain import HomeError
+from replication import Node
+from tests.data.stored.write_homes import SAMPLE
+from tests.unit.replication.homes.box_office import Sold, halls, projection
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+async def test_the_stored_sample_keeps_its_meaning(tmp_path):
+    (path := tmp_path / "lisbon.db").write_bytes(gzip.decompress(SAMPLE.read_bytes()))
+    async with Journal.open(path) as journal:
+        await journal.event_stream("cache", Sold).persist(Sold(1))
+        with pytest.raises(ValueError, match="is plain"):
+            await journal.event_stream("order", Sold).persist(Sold(1))
+        with pytest.raises(HomeError, match="two journals have decided"):
+            await halls(journal, "lisbon").load("hall")
+    async with Node.open(path, replica_id="lisbon") as lisbon:
+        await lisbon.remove("berlin")  # a copied journal would wait for it
+        with pytest.raises(HomeError, match="another journal, of replica 'berlin'"):
+            await projection(lisbon.journal, [], home="lisbon").catch_up()

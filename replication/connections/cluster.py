@@ -16,9 +16,9 @@ from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import replica_of
 from replication.core.links.peer_reports import CONFIRMED
 from replication.core.members.inherited import INHERITED, renamed
-from replication.core.members.listed import LISTED
 from replication.core.members.upgraded import UPGRADED
 from replication.core.members.witnesses import WITNESSES
+from replication.core.quorums.listed import LISTED
 from replication.core.stability import HELD
 from replication.errors import ConnectionLostError, WrongClusterError
 from replication.transports.handshake import CLUSTER_BYTES_MAX

@@ -1,7 +1,7 @@
 """`SilentAddresses`: reports the addresses in `peers` for which cleanup waits, although no member is known there.
 
 Such an address may belong to a new node that already takes writes. So the stable version waits for it, unless this
-node has known a removed member there (`core/members/listed.py`). Only an operator knows whether a node will come.
+node has known a removed member there (`core/quorums/listed.py`). Only an operator knows whether a node will come.
 
 A node that reaches no member reports nothing: its network or its hub may be down, and `remove_peer` would cut it off.
 The exception is the last member of a cluster, which has no member left to reach.

@@ -129,3 +129,11 @@ async def test_a_shallow_copy_of_a_record_with_slots_keeps_the_change_of_a_colle
             visit.defects.append("rust")
         await visits.replace("mill", replace(shown, site="Old mill"), was=shown)
         assert await visits.get("mill") == Visit("Old mill", ["rust"])
+
+
+async def test_a_shallow_copy_of_a_record_from_a_web_form_keeps_the_change_of_a_colleague(tmp_path):
+    async with alone(tmp_path) as (_, _, things):
+        await things.insert(Inspection("Mill", tags={"rust"}), id="mill")
+        shown = Inspection("Mill")
+        await things.replace("mill", replace(shown, site="Old mill"), was=shown)
+        assert await things.get("mill") == Inspection("Old mill", tags={"rust"})

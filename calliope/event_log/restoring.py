@@ -12,7 +12,7 @@ from msgspec import structs
 from calliope.event_log.columns import LogRow
 from calliope.events.codec import EventCodec, UntypedEvent, tagged_if_known
 from calliope.events.values.offsets import decode_data, encode_data
-from calliope.limits import PAYLOAD_BYTES_MAX, STREAM_ID_BYTES_MAX, checked_text
+from calliope.limits import HOME_CLAIMS, PAYLOAD_BYTES_MAX, STREAM_ID_BYTES_MAX, checked_text
 from calliope.runtime.instants import EPOCH
 from calliope.shared_keys.stream import IMPORTED_STREAM_ID
 from calliope.shared_keys.stream import STREAM_ID as KEYS_STREAM_ID
@@ -68,6 +68,8 @@ def restored_row(
     """
     checked_text("the stream", stream_id, STREAM_ID_BYTES_MAX)
     stream_id = IMPORTED_STREAM_ID if stream_id == KEYS_STREAM_ID else stream_id
+    if stream_id.startswith(HOME_CLAIMS):  # a plain stream with this id would block the replicated one
+        stream_id = f"calliope:imported-home:{stream_id.removeprefix(HOME_CLAIMS)}"
     payload = encode_data(event.data)
     decode_plain(payload)
     if len(payload) > PAYLOAD_BYTES_MAX:

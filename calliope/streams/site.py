@@ -121,6 +121,8 @@ class SiteWatch:
     def doubts(self, stream_id: str) -> bool:
         """Return whether a write to a plain stream must call `check_plain` first."""
         site = self.site
+        if not site.replica_id:  # a commit shows the store that the first node has started
+            return self._store is not None and self._store.log_id != "" and is_node_log(self._store.log_id)
         return site.is_shared and not stream_id.startswith(RESERVED) and not stream_id.startswith(site.local)
 
     async def check_plain(self, stream_id: str, type_name: str = "") -> None:

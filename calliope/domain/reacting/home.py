@@ -26,13 +26,13 @@ from calliope.domain.homes import (
 )
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.outages import Outages, is_journal_away
-from calliope.domain.reacting.own_streams import reserved_name
 from calliope.domain.reacting.start import After, first_position
 from calliope.domain.reacting.stop import Stop, Work, run_work
 from calliope.events.codec import UntypedEvent
 from calliope.events.recorded_event import RecordedEvent, common_place
 from calliope.journal import Journal
-from calliope.limits import HOME_CLAIM
+from calliope.limits import HOME_CLAIM, HOME_CLAIMS
+from calliope.runtime.activity import counted
 from calliope.runtime.waking import first_of
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from calliope.streams.site import FRESH_SECONDS, Site
@@ -185,9 +185,10 @@ class FollowerHome:
         return has_ended
 
     def _stream(self) -> ReplicatedEventStream[UntypedEvent]:
-        stream_id = reserved_name("home", self._kind) + ":" + self._name
+        stream_id = f"{HOME_CLAIMS}{self._kind}:{self._name}"
         return self._journal.replicated_event_stream(stream_id, UntypedEvent, replica_id=self._home, follows="journal")
 
+    @counted  # a hub must not close a space whose follower is about to begin
     async def _claim(self, *, is_forced: bool = False) -> None:
         if not self._needs_claim:
             return

@@ -158,3 +158,16 @@ async def test_a_timer_of_the_first_release_needs_no_declaration(tmp_path):
     (tmp_path / "berlin.db").write_bytes(gzip.decompress((STORED / "1e82fc6" / "domain.db.gz").read_bytes()))
     async with Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0") as node:
         assert await Timers(node.journal, "reminders").cancel("open")
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+async def test_a_worker_that_was_running_before_the_first_node_is_refused_after_its_next_commit(tmp_path):
+    path = tmp_path / "berlin.db"
+    async with (
+        Journal.open(path) as worker,
+        Node.open(path, replica_id="berlin", listen="127.0.0.1:0", local=["cache"]),
+    ):
+        await persist(worker, "cache")
+        with pytest.raises(ValueError, match="is plain"):
+            await persist(worker, "hall")

@@ -49,7 +49,7 @@ async def test_views_hear_of_a_person_without_any_value(journal):
 async def test_an_event_after_forget_needs_a_second_forget(journal):
     await journal.forget("ada")
     assert "forget again" not in str(await remains_of(journal, "ada", "grace"))
-    await journal.event_stream("admissions", Admitted).persist(Admitted("ada"))
+    await journal.event_stream("admissions", Admitted).persist(Admitted("ada", "0123"))
     remains = await remains_of(journal, "ada", "grace")
     assert (remains.keys, remains.new_keys) == (2, 1)
     assert "stored after forget; forget again" in str(remains)

@@ -74,7 +74,7 @@ async def test_a_rebuild_refuses_a_commit_in_sql_which_would_end_its_search_path
 
 @pytest.mark.parametrize("view", DRIVERS, indirect=True)
 @pytest.mark.parametrize("table", ["sold", "audit"])
-async def test_a_rebuild_refuses_a_handler_that_names_the_schema_of_its_own_table(journal, view, table):
+async def test_a_rebuild_refuses_a_handler_that_writes_outside_its_copy(journal, view, table):
     def add(record, rows):
         rows.write(f"INSERT INTO {schema}.{table} (n) VALUES (:n)", n=record.data.number)
         insert(record, rows)
@@ -84,7 +84,7 @@ async def test_a_rebuild_refuses_a_handler_that_names_the_schema_of_its_own_tabl
         await connection.execute(text("CREATE TABLE audit (n INTEGER)"))
     await order(journal, [1, 2])
     await sales(journal, view, insert).catch_up()
-    with pytest.raises(ProjectionParkedError, match="without a schema") if table == "sold" else nullcontext():
+    with pytest.raises(ProjectionParkedError, match="without a schema" if table == "sold" else "not among the def"):
         await sales(journal, view, add).rebuild()
     assert await numbers(view) == [1, 2]
 

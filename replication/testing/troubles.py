@@ -175,8 +175,11 @@ class Troubles:
         self._for_a_while(self.simulation.network.rates, self._random.choice([2_500, 25_000]))
 
     def _for_a_while(self, by_direction: dict[Pair, float], value: float) -> None:
+        def end() -> None:
+            by_direction.pop(direction, None)
+
         by_direction[direction := self._direction()] = value
-        self.simulation.time.after(self._random.choice([2.0, 10.0]), by_direction.pop, direction, None)
+        self.simulation.time.after(self._random.choice([2.0, 10.0]), end)
 
     def _direction(self) -> Pair:
         sender, receiver = self._random.sample(sorted(self.plan.names), 2)

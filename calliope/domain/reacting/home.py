@@ -24,7 +24,7 @@ from calliope.domain.homes import (
     report_missing_homes,
     watch_of,
 )
-from calliope.domain.reacting.follower_log import FollowerLog
+from calliope.domain.reacting.follower_log import FollowerKind, FollowerLog
 from calliope.domain.reacting.outages import Outages, is_journal_away
 from calliope.domain.reacting.start import After, first_position
 from calliope.domain.reacting.stop import Stop, Work, run_work
@@ -57,7 +57,7 @@ class FollowerHome:
         TypeError, ValueError: `home` is invalid.
     """
 
-    def __init__(self, journal: Journal, kind: str, name: str, home: str | None, after: After) -> None:
+    def __init__(self, journal: Journal, kind: FollowerKind, name: str, home: str | None, after: After) -> None:
         self._journal, self._watch = journal, watch_of(journal)
         self._kind, self._name, self._after = kind, name, after
         self._title = f"{kind} {name!r}"
@@ -142,7 +142,7 @@ class FollowerHome:
         return await self._outages.through(partial(self._watch.wait_until, condition))
 
     async def _run(self, work: Work, stop: Stop, begun: anyio.Event, _tasks: TaskGroup) -> None:
-        while not stop.requested:
+        while True:
             await stop.unless_requested(partial(self._wait_for_home, begun))
             if stop.requested or await self._work_until_behind(partial(run_work, work, stop, begun)):
                 return

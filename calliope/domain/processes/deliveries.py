@@ -101,11 +101,11 @@ class ProcessDeliveries:
         while self.delivering:
             await self._room.wait()
 
-    async def take_over(self) -> None:
+    async def take_over(self, renew_note: Callable[[], Awaitable[bool]]) -> None:
         """Deliver the commands that other managers did not finish, until stopped or cancelled."""
-        await self._stop.unless_requested(self._takeovers.run)
+        await self._stop.unless_requested(partial(self._takeovers.run, renew_note))
 
-    async def show_life(self, renew_note: Callable[[], Awaitable[None]]) -> None:
+    async def show_life(self, renew_note: Callable[[], Awaitable[bool]]) -> None:
         """Renew this worker's note while a delivery is slow, until cancelled. Quick deliveries cause no write."""
         while True:
             while not self.delivering:

@@ -10,7 +10,7 @@ from calliope import Journal
 from calliope.copying import back_up, restore
 from calliope.domain import OutboxError
 from calliope.domain.outbox import table
-from calliope.domain.reacting import leader_election
+from calliope.domain.reacting import leader_election, silence
 from calliope.streams.event_stream import system_clock
 from tests.helpers.outboxes import Placed, Registered, Shop, numbers
 from tests.helpers.samples import for_each_sample
@@ -193,6 +193,7 @@ async def test_a_stalled_relay_does_not_bring_a_deleted_stream_back(shop, memory
     monkeypatch.setattr(table.Table, "begin", stall_once)
     for name, seconds in {"RENEW_SECONDS": 1e6, "LOST_SECONDS": 0.0, "LOOK_SECONDS": 0.01}.items():
         monkeypatch.setattr(leader_election, name, seconds)
+    monkeypatch.setattr(silence, "RENEWALS_MIN", 0)
     shop.add("order", 1, 2)
     async with shop.relay(journal, poll_seconds=0.01).running():
         await is_stalled.wait()

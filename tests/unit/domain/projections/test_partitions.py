@@ -276,26 +276,20 @@ async def test_a_damaged_event_is_parked_once_and_can_be_skipped(folder_in_memor
 
 @pytest.mark.slow
 async def test_repartition_waits_once_for_all_partitions_of_a_dead_process(memory_journal, monkeypatch):
-    class Looking(ManualClock):
-        """Time passes only while the process waits for a turn."""
-
-        waited = 0.0
-
-        def now(self):
-            return self.waited
-
-        async def sleep(self, seconds):
-            await (anyio.sleep(0.001) if seconds == leader_election.LOOK_SECONDS else anyio.sleep_forever())
-            self.waited += seconds
-
     await count(memory_journal, range(4))
     await mails(memory_journal, []).catch_up()
     for number in range(1, 5):
         note_id, note = f"calliope:turn:projection mails#{number}of4:dead", leader_election.Note(1, 0, "")
         await memory_journal.snapshots.save_snapshot(note_id, note, sequence_number=1)
-    monkeypatch.setattr(leader_election, "LOOK_SECONDS", 1.0)
-    clock = Looking()
+    monkeypatch.undo()  # the usual pauses
+    clock, ended = ManualClock(), []
 
-    await mails(memory_journal, [], 2, clock=clock).repartition()
+    async def repartition() -> None:
+        await mails(memory_journal, [], 2, clock=clock).repartition()
+        ended.append(clock.now())
 
-    assert clock.waited == leader_election.LOST_SECONDS + 1
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(repartition)
+        await clock.advance(5 * leader_election.LOST_SECONDS)
+
+    assert leader_election.LOST_SECONDS < ended[0] <= leader_election.LOST_SECONDS + 1

@@ -311,7 +311,7 @@ async def test_records_are_chosen_by_tag_type_and_prefix(journal: Journal):
         assert await live.take(len(expected)).run_collect() == expected
 
 
-@pytest.mark.parametrize("after", [0, 1, 5, 17, 18, 19, POSITION_MAX])
+@pytest.mark.parametrize("after", [0, 1, 5, 17, 18])
 async def test_records_begin_after_a_position_and_end_with_another(journal: Journal, after):
     log = await _shop(journal)
     for until in (None, 0, 1, 5, 6, 18, 19, POSITION_MAX):

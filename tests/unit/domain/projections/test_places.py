@@ -376,7 +376,7 @@ class AwayOffsets:
         self.position = 0
 
     async def load_offset(self, name):
-        return self.position
+        return self.position if name == "mails" else 0
 
     async def save_offset(self, name, position):
         if self.failures:

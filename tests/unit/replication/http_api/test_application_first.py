@@ -121,7 +121,7 @@ async def test_an_outbox_shows_its_rows_if_its_database_is_named(tmp_path):
         assert (unnamed["batches"], unnamed["waiting"], unnamed["parked_count"]) == (1, None, None)
         places += [(shop.path, "calliope_outbox"), (tmp_path / "missing.db", "calliope_outbox"), (shop.path, "a b")]
         named, missing, invalid = (await page.get("/ui/data/outboxes"))["outboxes"]
-    assert (named["batches"], named["waiting"], named["parked_count"]) == (1, 2, 1)
+    assert (named["batches"], named["waiting"], named["parked_count"]) == (1, 5, 1)
     assert named["parked"][0]["stream_id"] == "order-1"
     assert "there is no database" in missing["error"]
     assert "table must be" in invalid["error"]

@@ -18,7 +18,7 @@ KEYS = [f"requests/{number}" for number in range(400)]
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
-    monkeypatch.setattr(machinery, "KeySpace", lambda *parts: KeySpace(*parts[:-1], behind_bytes_max=50_000))
+    monkeypatch.setattr(machinery, "KeySpace", lambda *parts, **named: KeySpace(*parts[:-1], 50_000, **named))
     monkeypatch.setattr(expiring, "AT_ONCE_MAX", 8)
     monkeypatch.setattr(tidying, "BATCH_BYTES", 1_000)
 

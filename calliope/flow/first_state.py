@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import fields, is_dataclass
+from functools import cached_property
 from itertools import chain
 from typing import Any, Generic, TypeVar
 
@@ -110,7 +111,7 @@ def _contents_of(state: Any) -> list[Any]:
     waiting, seen = [state], set()
     if not any("__eq__" in vars(each) for each in type(state).__mro__[:-1]) and not is_dataclass(state):
         with suppress(TypeError):
-            waiting.append(object.__getstate__(state))  # its attributes and slots
+            waiting += _attributes_of(state)
     while waiting:
         value = waiting.pop()
         if type(value) in _SCALARS:
@@ -123,6 +124,17 @@ def _contents_of(state: Any) -> list[Any]:
             contents.append(len(parts))
             waiting += parts
     return contents
+
+
+def _attributes_of(state: Any) -> list[tuple[str, Any]]:
+    """Return the names and values of an object's attributes and slots, except those that a mere read can add."""
+    found: Any = object.__getstate__(state)
+    return [
+        (name, value)
+        for attributes in (found if isinstance(found, tuple) else [found])  # a pair if it has slots
+        for name, value in (attributes or {}).items()
+        if not isinstance(getattr(type(state), name, None), cached_property)
+    ]
 
 
 def _parts_of(value: Any) -> list[Any] | None:

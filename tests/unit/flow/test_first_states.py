@@ -4,6 +4,7 @@ import threading
 from array import array
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
+from functools import cached_property
 
 import anyio
 import msgspec
@@ -110,6 +111,19 @@ async def test_a_run_fills_the_callers_own_state_which_may_be_emptied_for_the_ne
         assert await Source.of(word).run_with(sink) is state
         assert state == [lock, word]
         state.pop()
+
+
+async def test_reading_a_cached_property_is_no_change():
+    class Window:
+        def __init__(self, *values):
+            self.values = values
+
+        @cached_property
+        def total(self):
+            return sum(self.values)
+
+    totals = Source.of(1, 2).scan(Window(), lambda last, value: Window(*last.values, value)).map(lambda w: w.total)
+    assert [await totals.run_collect(), await totals.run_collect()] == [[0, 1, 3], [0, 1, 3]]
 
 
 async def test_a_connection_within_the_state_may_change():

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date
+from enum import Enum, auto
 from typing import Annotated
 from uuid import uuid4
 
@@ -242,3 +243,34 @@ async def test_unreadable_records_are_logged_once_after_each_start(tmp_path, cap
         async with alone(tmp_path) as (_, _, things):
             assert await things.find() == await things.find() == {}
         assert caplog.text.count("queries of things leave out") == count
+
+
+async def test_an_enum_that_auto_has_numbered_is_read_but_not_written(tmp_path):
+    class Explicit(Enum):
+        NEW = 1
+        PAID = 2
+
+    class Numbered(Enum):
+        NEW = auto()
+        PAID = auto()
+
+    explicit, order = (make_dataclass("Order", [("status", each)]) for each in (Explicit, Numbered))
+    async with alone(tmp_path, explicit) as (_, _, orders):
+        await orders.insert(explicit(Explicit.PAID), id="a")
+    async with alone(tmp_path, order) as (_, records, orders):
+        new, paid = order(Numbered.NEW), order(Numbered.PAID)
+        refusal = r"Numbered is numbered by auto\(\).*NEW = 1, PAID = 2"
+        with pytest.raises(TypeError, match=refusal):
+            await orders.insert(new)
+        with pytest.raises(TypeError, match=refusal):
+            await orders.insert_many([new])
+        with pytest.raises(TypeError, match=refusal):
+            await orders.replace("a", new, was=paid)
+        with pytest.raises(TypeError, match=refusal):
+            async with orders.edit("a") as record:
+                record.status = Numbered.NEW
+        with pytest.raises(TypeError, match=refusal):
+            async with records.transaction() as change:
+                await change.insert(orders, new)
+        assert await orders.get("a") == paid
+        assert await orders.find() == {"a": paid}

@@ -240,7 +240,7 @@ def home() -> Diagram:
     diagram.box((200, 96), (230, 60), "Berlin: the home", "decides, also while it is cut off", kind="accent")
     for name, start, x in (("Lisbon", 160, 102), ("Oslo", 240, 298)):
         diagram.line((start, 128), (x, 177), "arrow")
-        diagram.box((x, 216), (176, 72), name, "keeps the events, and reads", "refuses commands")
+        diagram.box((x, 216), (176, 72), name, "keeps and reads events", "refuses commands")
     diagram.text((200, 156), "events", "note")
     return diagram
 

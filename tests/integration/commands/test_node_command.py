@@ -144,3 +144,13 @@ async def test_a_node_keeps_files_in_the_given_folder(machine: Machine) -> None:
         Service(machine.begin("node", "--data", "b.db", "--http", "127.0.0.1:0", *options))
         await node.sync(PATIENCE_SECONDS)
     assert (machine.folder / "photos" / photo.id).read_bytes() == b"pump"
+
+
+@pytest.mark.anyio
+async def test_other_processes_of_a_listening_node_write_only_its_local_streams(machine: Machine) -> None:
+    places = ["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0"]
+    Service(machine.begin("node", "--data", "a.db", *places, "--local", "cache-"))
+    async with Journal.open(machine.folder / "a.db") as journal:
+        await journal.event_stream("cache-1", UntypedEvent).persist(UntypedEvent("Noted", {}))
+        with pytest.raises(ValueError, match="calliope node --local"):
+            await journal.event_stream("order-1", UntypedEvent).persist(UntypedEvent("Noted", {}))

@@ -123,11 +123,12 @@ async def test_a_silent_holder_of_the_row_is_named(place, url, caplog):
 async def test_only_a_silent_worker_is_ended_and_the_next_gets_twice_the_time(place, driver, monkeypatch, caplog):
     monkeypatch.setattr(holders, "END_SECONDS", 1.0)
     monkeypatch.setattr(holders, "_patience", {})
-    async with selling(with_driver(place.operators_url, driver)) as (projection, view):
+    url = place.operators_url.replace("-crole%3Downer%20", "")  # only a superuser may end the sessions of a superuser
+    async with selling(with_driver(url, driver)) as (projection, view):
         await is_named(place, caplog, ROW, projection.catch_up)  # an operator, who is silent for longer
         assert "has ended PostgreSQL" not in caplog.text
         for seconds in (1, 2):
-            with silent_session(place, f"SELECT {holders.MARK}; {ROW}") as session:
+            with anyio.fail_after(PATIENCE_SECONDS), silent_session(place, f"SELECT {holders.MARK}; {ROW}") as session:
                 await lock_row(view)
             assert f"has ended PostgreSQL session {session} " in caplog.messages[-1]
             assert f"no sign of life for {seconds} seconds" in caplog.messages[-1]

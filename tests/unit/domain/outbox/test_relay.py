@@ -209,7 +209,8 @@ async def test_a_stalled_relay_does_not_bring_a_deleted_stream_back(shop, memory
 
 @pytest.mark.parametrize("stall", ["before its batch", "in its append"])
 async def test_a_relay_that_missed_the_loss_of_its_turn_stores_no_removed_event(shop, journal, monkeypatch, stall):
-    async def has_turn(*_):
+    async def has_turn(turn, *_):
+        await turn.watch()  # it joins the queue, but does not wait for the other relay
         return True
 
     async def take_over():

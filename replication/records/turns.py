@@ -5,6 +5,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import anyio
 
+TURN_SECONDS = 10.0
+"""How long a change waits for one edit block of its record by default."""
+
 TRANSACTIONS = ""
 """In place of a key: the turn of the transactions."""
 
@@ -59,10 +62,10 @@ class HeldTurns:
         self._held = AsyncExitStack()
         self._is_closed = False
 
-    async def take(self, key: str, timeout: float) -> None:
+    async def take(self, key: str, timeout: float | None) -> None:
         """Wait for a turn unless it is held already; see `Turns.taken`."""
         if key not in self._keys:
-            await self._held.enter_async_context(self._turns.taken(key, timeout))
+            await self._held.enter_async_context(self._turns.taken(key, TURN_SECONDS if timeout is None else timeout))
             self._keys.add(key)
         if self._is_closed:  # a call in another task has outlived its block
             await self.aclose()

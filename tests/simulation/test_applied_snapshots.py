@@ -1,6 +1,7 @@
 """While a snapshot is applied, no call sees an effect without its cause, and no call waits without a reason."""
 
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 
 import anyio
 import pytest
@@ -9,6 +10,7 @@ from calliope import JournalBusyError, JournalClosedError, StorageFullError
 from calliope.stores.memory import MemoryStore
 from crdts import LWWRegister
 from replication.keys.machinery import KeyMachinery
+from replication.records import Records
 from tests.simulation.node_stories import copy_of
 from tests.simulation.regions import Noted, assign, in_regions, stream_of, value_of
 
@@ -130,5 +132,49 @@ def test_closing_the_node_ends_a_call_that_waits(disk):
         async with anyio.create_task_group() as tasks, half_applied(regions, disk) as node:
             tasks.start_soon(wait, node)
             await anyio.sleep(1)
+
+    in_regions(script)
+
+
+@dataclass
+class Job:
+    state: str
+
+
+async def edit(jobs, timeout):
+    async with jobs.edit("roof", timeout=timeout) as job:
+        job.state = "done"
+
+
+RECORD_CALLS = {
+    "get": (lambda jobs: jobs.get("roof"), "open"),
+    "replace": (lambda jobs: jobs.replace("roof", Job("done"), was=Job("open")), "done"),
+    "edit": (lambda jobs: edit(jobs, 60), "done"),
+}
+
+
+@pytest.mark.parametrize("name", RECORD_CALLS)
+def test_a_call_of_records_waits_for_a_long_snapshot_unless_its_own_timeout_ends(disk, name, tmp_path):
+    async def release_late():
+        await anyio.sleep(30)
+        disk.is_released = True
+
+    async def script(regions):
+        source = await regions.node("eu-1")
+        async with Records.open(source, tmp_path / "eu.index") as records:
+            await (await records.collection("jobs", Job)).insert(Job("open"), id="roof")
+        await regions.fill(source, 400_000)
+        async with (
+            half_applied(regions, disk) as node,
+            Records.open(node, tmp_path / "us.index") as records,
+            anyio.create_task_group() as tasks,
+        ):
+            jobs = await records.collection("jobs", Job)
+            with anyio.fail_after(1.1), pytest.raises(JournalBusyError):
+                await edit(jobs, 1)
+            tasks.start_soon(release_late)
+            call, state = RECORD_CALLS[name]
+            await call(jobs)
+            assert await jobs.get("roof") == Job(state)
 
     in_regions(script)

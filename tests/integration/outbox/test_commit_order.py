@@ -132,7 +132,8 @@ async def journal_on(store, request, stack, tmp_path):
 @pytest.mark.parametrize("store", ["memory", "sqlite", "postgres", "nats", "node"])
 @pytest.mark.parametrize("database", ["sqlite", "postgres"])
 async def test_the_journal_has_the_order_of_the_commits(store, database, request, folder_in_memory, monkeypatch):
-    async def has_turn(*_):
+    async def has_turn(turn, *_):
+        await turn.watch()  # it joins the queue, but does not wait for the other relay
         return True
 
     async with AsyncExitStack() as stack:

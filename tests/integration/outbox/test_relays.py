@@ -61,7 +61,8 @@ async def test_a_row_that_commits_after_a_higher_id_is_moved_through_a_pooler(po
 async def test_a_relay_that_stalls_in_its_append_to_nats_reports_a_repeated_row(
     tmp_path, monkeypatch, caplog, is_deleted
 ):
-    async def has_turn(*_):
+    async def has_turn(turn, *_):
+        await turn.watch()  # it joins the queue, but does not wait for the other relay
         return True
 
     async def stall(request):

@@ -217,7 +217,7 @@ async def stopped_at(position: int) -> bool:
 
             async def stop() -> None:
                 nonlocal reached
-                await journal.live_records(position - 1).run_first()
+                await journal.live_records().filter(lambda record: record.position >= position).run_first()
                 reached = True
                 tasks.cancel_scope.cancel()
 

@@ -14,7 +14,7 @@ from hypothesis import given, note, settings
 from hypothesis import strategies as st
 
 from calliope import Journal, UntypedEvent, event, upcast, with_metadata
-from calliope.domain import Decider, Repository
+from calliope.domain import Decider, JobRun, Repository
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.scheduler import Scheduler
 from calliope.domain.jobs.timer_events import TimerFired
@@ -180,7 +180,10 @@ async def in_a_timer(journal: Journal, value: Any) -> Any:
 
 
 async def in_a_job(journal: Journal, value: Any) -> Any:
-    scheduler = Scheduler(journal, "j")
+    async def task(run: JobRun) -> None:
+        """Take plain data. Other data need a function that declares their type."""
+
+    scheduler = Scheduler(journal, "j", {"task": task})
     await scheduler.schedule("one", "task", Once(datetime(2030, 1, 1, tzinfo=UTC)), data=value)
     job = await scheduler.job("one")
     assert job is not None

@@ -162,6 +162,7 @@ class Shop:
             deliver=self.deliver,
             state_type=Reminded if self.is_upgraded else str,
             snapshot_every=3,
+            unique_ids=START,  # the earlier version ran without it
             wall_clock=self.wall_clock,
             **clocks,
         )
@@ -172,6 +173,7 @@ class Shop:
             events=Ordered,
             commands=Invoice,
             deliver=self.deliver,
+            unique_ids=START,
             **clocks,
         )
         self.scheduler = Scheduler(

@@ -158,7 +158,7 @@ class World:
         self._network.heal()
         for name in NAMES:
             if name not in self.running:
-                await self.machines[name].start(lambda node, _: nullcontext(node.replicator), NAMES, Settings())
+                await self.machines[name].start(lambda node, _: nullcontext(node.replicator), NAMES, Settings(), ())
                 self.running.append(name)
         self.away, self.changed_at = set(), time.monotonic()
 

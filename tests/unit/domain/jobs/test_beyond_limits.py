@@ -2,7 +2,7 @@
 
 import pytest
 
-from calliope.domain.jobs import run, timers
+from calliope.domain.jobs import timers
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.timer_events import TimerFired
 from calliope.domain.reacting import agenda
@@ -32,8 +32,7 @@ async def test_more_timers_than_fire_together_all_fire_after_many_were_cancelled
             assert sorted([record.data.timer_id async for record in fired]) == IDS
 
 
-async def test_more_jobs_than_start_together_all_run_on_time(monkeypatch):
-    monkeypatch.setattr(run, "_DUE_MAX", 2)
+async def test_more_jobs_than_start_together_all_run_on_time():
     world = World()
     async with world.journal, world.scheduler().running():
         for job_id in IDS:

@@ -172,8 +172,8 @@ def _examine_object(declared: type, stored: dict[str, Any], value: Any, *, check
     for field in missing:
         if is_field_info(getattr(value, field.name, None)):
             raise WrongDefaultError(
-                f"lacks the field {field.key!r}, and a factory in `pydantic.Field` works only in a BaseModel. Give"
-                f" {owner}.{field.name} a constant default, or use `dataclasses.field`"
+                f"lacks the field {field.key!r}, and its `pydantic.Field` has no constant default; a factory there"
+                f" works only in a BaseModel. Give {owner}.{field.name} a constant default, or use `dataclasses.field`"
             )
         if field.name not in given and not _is_aliased(declared, field, stored, value) and varies(field, value):
             raise WrongDefaultError(

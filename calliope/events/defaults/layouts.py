@@ -6,7 +6,7 @@
 import dataclasses
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from types import UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 
@@ -124,6 +124,8 @@ def _of_struct(declared: type[msgspec.Struct]) -> Layout:
 def _of_dataclass(field: dataclasses.Field[Any], hint: Any) -> StoredField:
     made_by: Any = field.default if is_field_info(field.default) else field  # the former in a dataclass of pydantic
     factory = made_by.default_factory
+    if made_by is not field and made_by.is_required():
+        factory = partial(getattr, field, "default")  # what msgspec fills in; payloads without the field are examined
     return StoredField(
         field.name,
         field.name,
@@ -136,7 +138,7 @@ def _of_dataclass(field: dataclasses.Field[Any], hint: Any) -> StoredField:
 
 
 def is_field_info(value: Any) -> bool:
-    """Return whether a value is what `pydantic.Field(…)` returns. With a factory, msgspec takes it for the default."""
+    """Return whether a value is what `pydantic.Field(…)` returns, which msgspec may take for a default."""
     return type(value).__name__ == "FieldInfo" and hasattr(value, "get_default")
 
 

@@ -334,10 +334,11 @@ class TestAddedFactory:
         with pytest.raises(EventDecodingError, match="lacks the field 'id'"):
             await read_as(drawing, stored)
 
-    async def test_a_dataclass_of_pydantic_never_reads_its_field_info_as_a_value(self):
+    @pytest.mark.parametrize("options", [{"default_factory": list}, {"min_length": 1}], ids=["factory", "required"])
+    async def test_a_dataclass_of_pydantic_never_reads_its_field_info_as_a_value(self, options):
         @pydantic.dataclasses.dataclass
         class Sold:
-            seats: list[int] = pydantic.Field(default_factory=list)
+            seats: list[int] = pydantic.Field(**options)
 
         assert await read_as(Sold, Sold([2])) == [Sold([2])]
         with pytest.raises(EventDecodingError, match="works only in a BaseModel"):

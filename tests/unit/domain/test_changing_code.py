@@ -239,6 +239,14 @@ async def changed_handler(shop):
     assert await shop.table(SOLD, factor=2, version=2) == [200]
 
 
+@row("change a projection's `prefix` or `tags`")
+async def changed_selection(shop):
+    await shop.write(SOLD(5), "web")
+    await shop.write(SOLD(7))
+    assert await shop.table(SOLD, prefix="sales") == await shop.table(SOLD) == [7, 100]
+    assert await shop.table(SOLD, version=2) == [5, 7, 100]
+
+
 @row("change the fields of a state")
 async def changed_state(shop):
     before, after = (make_dataclass("Till", [(name, int, 0)], frozen=True) for name in ("total", "count"))

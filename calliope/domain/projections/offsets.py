@@ -1,10 +1,11 @@
 """Offset stores for at-least-once projections: `JournalOffsets` uses the journal, and you can write your own.
 
 Offsets are stored as snapshots, not as events in a separate stream. Such a stream would grow with every batch, and each
-new event would wake every live reader of the journal, including the projection itself. A snapshot is one row that is
-replaced. If it is lost, the one before it counts: some events are handled again, but none is missed.
+new event would wake every live reader of the journal, including the projection itself. A snapshot is one row, and older
+ones are deleted. If it is lost, the one before it counts: some events are handled again, but none is missed.
 """
 
+from collections import Counter
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol, runtime_checkable
 
@@ -15,6 +16,9 @@ from calliope.limits import checked_number
 
 _KEPT = 2
 """The number of snapshots to keep for an offset: if the newest is damaged, there is another one."""
+
+_SAVES_PER_CLEANUP = 32
+"""Older snapshots are deleted with the first save and then with every so many, because that takes a second commit."""
 
 
 class OffsetStore(Protocol):
@@ -69,6 +73,7 @@ class JournalOffsets:
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
+        self._saves = Counter[str]()
 
     async def load_offset(self, name: str) -> int:
         """Return the position that was last saved for a name; 0 if there is none."""
@@ -78,7 +83,9 @@ class JournalOffsets:
     async def save_offset(self, name: str, position: int) -> None:
         """Save a position durably. If several are saved, the highest counts."""
         checked_number("position", position)
-        await self._journal.snapshots.save_snapshot(_snapshot_id(name), position, sequence_number=position, keep=_KEPT)
+        keep = None if self._saves[name] % _SAVES_PER_CLEANUP else _KEPT
+        await self._journal.snapshots.save_snapshot(_snapshot_id(name), position, sequence_number=position, keep=keep)
+        self._saves[name] += 1
 
     async def load_lineage(self, name: str) -> str | None:
         """Return which other journal the offset belongs to; None: it belongs to this one, or that is not known."""

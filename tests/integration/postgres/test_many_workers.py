@@ -5,8 +5,11 @@ from dataclasses import dataclass
 import anyio
 import pytest
 
-from calliope import ExpectedVersionError, Journal
+from calliope import CalliopeError, ExpectedVersionError, Journal
+from calliope.domain import JournalOffsets
+from calliope.stores.postgres.client.address import PostgresAddress
 from tests.helpers.counting_proxy import counting_proxy
+from tests.integration.postgres import statements
 
 pytestmark = pytest.mark.anyio
 
@@ -88,3 +91,38 @@ async def test_older_snapshots_are_deleted_with_the_commit(journal, proxy):
     assert deleted == [2]
     assert [each.sequence_number for each in await snapshots.list_snapshots("account")] == [4, 3]
     assert (count(proxy, "DELETE FROM snapshot"), count(proxy, "SAVEPOINT")) == (1, 0)
+
+
+@pytest.fixture
+async def offsets(journal):
+    """Offsets whose next saves delete no older ones."""
+    await journal.event_stream("account", Paid).persist([Paid(1)] * 9)
+    offsets = JournalOffsets(journal)
+    for name in ("mails", "bills"):
+        await offsets.save_offset(name, 1)
+    return offsets
+
+
+async def test_offsets_do_not_wait_for_the_lock(offsets, url):
+    with PostgresAddress.parse(url).connect() as holder, holder.transaction():
+        holder.execute("SELECT FROM journal FOR UPDATE")
+        async with anyio.create_task_group() as tasks:
+            for name, position in [("mails", 2), ("bills", 3), ("mails", 2)]:
+                tasks.start_soon(offsets.save_offset, name, position)
+
+    assert (await offsets.load_offset("mails"), await offsets.load_offset("bills")) == (2, 3)
+
+
+async def test_an_offset_whose_answer_is_lost_is_saved(offsets, proxy):
+    proxy.lose_answer_to("AS saved")
+    await offsets.save_offset("mails", 2)
+
+    assert await offsets.load_offset("mails") == 2
+
+
+async def test_no_offset_is_saved_in_a_journal_that_has_gone_back(offsets, url):
+    statements.of(url, "UPDATE journal SET head = 4")
+    with pytest.raises(CalliopeError, match="was acknowledged"):
+        await offsets.save_offset("mails", 9)
+
+    assert statements.value_of(url, "SELECT count(*) FROM snapshot WHERE sequence_number = 9") == 0

@@ -34,7 +34,7 @@ async def test_more_timers_than_fire_together_all_fire_after_many_were_cancelled
 
 async def test_more_jobs_than_start_together_all_run_on_time():
     world = World()
-    async with world.journal, world.scheduler().running():
+    async with world.journal, world.scheduler(parallelism=2).running():
         for job_id in IDS:
             await world.scheduler().schedule(job_id, "work", Once(START + MINUTE))
         await world.clock.advance(120)

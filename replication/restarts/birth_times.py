@@ -5,17 +5,11 @@ An inode number would not do: a restore that deletes the files first often gets 
 
 import os
 import struct
-import sys
 from pathlib import Path
-from typing import Any
 
-_statx: Any
-try:
-    import ctypes
+from calliope.runtime.libc import LIBC, new_buffer
 
-    _statx = getattr(ctypes.CDLL(None), "statx", None) if sys.platform == "linux" else None
-except (ImportError, OSError):  # Python can be built without `ctypes`, or linked statically
-    _statx = None
+_statx = getattr(LIBC, "statx", None)
 
 # From statx(2). The layout is the same on all architectures.
 _AT_FDCWD = -100
@@ -27,7 +21,7 @@ def birth_ns(path: Path) -> int:
     """Return when a file was created, in nanoseconds since 1970; 0 if it is missing, or if the system does not say."""
     if _statx is None:  # macOS and Windows let a program set that time, so a copy can have it
         return 0
-    status = ctypes.create_string_buffer(_STATUS.size)
+    status = new_buffer(_STATUS.size)
     if _statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, status) != 0:
         return 0
     mask, seconds, nanoseconds = _STATUS.unpack(status.raw)

@@ -28,7 +28,7 @@ USES = {
         "crdts.support.shortening",
         "replication.records.classes",
     },
-    "ctypes": {"calliope.stores.sqlite.files.changes", "calliope.stores.sqlite.files.emptying"},
+    "ctypes": {"calliope.runtime.libc"},
     "patches": {
         "calliope.domain.views.engines.failover",  # the dialect of a view's engine: no event surrounds a ping or commit
         "calliope.domain.views.engines.postgres_engines",  # the dialect of our own engine

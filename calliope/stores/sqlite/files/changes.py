@@ -10,18 +10,13 @@ exist from the first watch until the last watch is closed.
 import os
 import select
 import struct
-import sys
 import threading
 from collections.abc import Callable
 from typing import Any
 
-_libc: Any
-try:
-    import ctypes
+from calliope.runtime.libc import LIBC
 
-    _libc = ctypes.CDLL(None) if sys.platform == "linux" and hasattr(os, "eventfd") else None
-except (ImportError, OSError):  # Python can be built without `ctypes`, or linked statically
-    _libc = None
+_libc: Any = LIBC if hasattr(os, "eventfd") else None
 
 WRITTEN = 0x2
 """The change that a write makes (`IN_MODIFY`)."""
@@ -73,7 +68,7 @@ class _Watcher:
             if not self._descriptors and not self._start():
                 return False
             numbers = self._users.setdefault(watch, set())
-            number = _libc.inotify_add_watch(self._descriptors[0], os.fsencode(path), ctypes.c_uint32(change | _ONCE))
+            number = _libc.inotify_add_watch(self._descriptors[0], os.fsencode(path), change | _ONCE)
             if number < 0:
                 return False
             numbers.add(number)

@@ -13,19 +13,9 @@ import sys
 import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
 
+from calliope.runtime.libc import LIBC, byte_at, has_failed
 from calliope.stores.sqlite.files.borrowed import Borrowed, Identity, Pin
-
-_libc: Any = None
-with suppress(ImportError, OSError):  # Python can be built without `ctypes`, or linked statically
-    import ctypes
-
-    if sys.platform == "linux":
-        _libc = ctypes.CDLL(None)
-        _libc.mmap.restype = ctypes.c_void_p
-        _libc.mmap.argtypes = ctypes.c_void_p, ctypes.c_size_t, *[ctypes.c_int] * 3, ctypes.c_long
-        _libc.munmap.argtypes = ctypes.c_void_p, ctypes.c_size_t
 
 _READ_AND_WRITE = 0x3
 _PRIVATE = 0x2
@@ -38,8 +28,8 @@ class Emptying:
     """Watches a database. Any thread may ask it."""
 
     def __init__(self, address: int, log: Borrowed | None) -> None:
-        weakref.finalize(self, _libc.munmap, address, 1).atexit = False
-        self._byte = (ctypes.c_char * 1).from_address(address)
+        weakref.finalize(self, LIBC.munmap, address, 1).atexit = False
+        self._byte = byte_at(address)
         self._pin = log and Pin(log.path)  # a later log must not get its identity
 
     def has_happened(self) -> bool:
@@ -68,12 +58,12 @@ def emptying_of(database: Borrowed, log: Borrowed | None = None) -> Emptying | N
     key = None if log is None else (database.identity, log.identity)
     if key is not None and (known := _shared.get(key)) is not None:
         return known
-    if _libc is None or (descriptor := database.descriptor) is None:
+    if LIBC is None or (descriptor := database.descriptor) is None:
         return None
     if database.part(0, 1) == b"\0":  # it has no commit yet, so a rollback empties it
         return None
-    address = _libc.mmap(None, 1, _READ_AND_WRITE, _PRIVATE, descriptor, 0)
-    if address == ctypes.c_void_p(-1).value:
+    address = LIBC.mmap(None, 1, _READ_AND_WRITE, _PRIVATE, descriptor, 0)
+    if has_failed(address):
         return None
     watch = Emptying(address, log)
     if database.descriptor != descriptor or not watch.sign():

@@ -34,6 +34,7 @@ _OWN_MODULES = (
     "domain.processes.snapshot",
     "domain.projections.erasures.reports",
     "domain.projections.rebuilds.requests",
+    "domain.reacting.cause_ids",
     "domain.reacting.following",
     "domain.reacting.leader_election",
     "domain.reacting.parked_events",

@@ -68,7 +68,7 @@ class StateChangedError(CalliopeError):
 
 
 class CommandIdsError(CalliopeError):
-    """A receptor or process manager lacks `unique_ids`, and could repeat commands under new ids; nothing was sent."""
+    """`unique_ids` is missing or has changed, so commands could be repeated under new ids; nothing was sent."""
 
 
 class HomeError(CalliopeError):

@@ -1,8 +1,9 @@
 """Events that share an id get commands of their own by default. A follower that has used other ids does not start."""
 
 import json
+import re
 from collections.abc import AsyncIterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
 from uuid import NAMESPACE_URL, uuid5
@@ -217,6 +218,35 @@ async def test_an_argument_that_changes_the_ids_cannot_be_removed(journal, kind,
     await assert_refused(kind, journal, "Pass the same value again")
 
 
+PAST, FUTURE = datetime(2020, 1, 1, tzinfo=UTC), datetime(2100, 1, 1, tzinfo=UTC)
+DAY = timedelta(days=1)
+
+
+@KINDS
+@pytest.mark.parametrize(("first", "second"), [(PAST, PAST + DAY), (PAST, FUTURE), (FUTURE, PAST)])
+async def test_a_time_cannot_move_over_events_that_may_exist(journal, kind, first, second):
+    await Gateway().catch_up(kind, journal, unique_ids=first)
+    await assert_refused(kind, journal, re.escape(f"fromisoformat('{first.isoformat()}')"), unique_ids=second)
+    await (gateway := Gateway()).catch_up(kind, journal, unique_ids=first.astimezone(timezone(timedelta(hours=2))))
+    assert gateway.numbers == [9]
+
+
+@KINDS
+@pytest.mark.parametrize("first", [False, FUTURE - DAY, FUTURE + DAY])
+async def test_a_time_that_has_not_come_can_be_set_and_moved(journal, kind, first):
+    await Gateway().catch_up(kind, journal, unique_ids=first)
+    await Gateway().catch_up(kind, journal, unique_ids=FUTURE)
+    await assert_refused(kind, journal, "2100-01-01", unique_ids=PAST)
+
+
+@pytest.mark.parametrize("now", [PAST, FUTURE])
+async def test_the_time_that_the_refusal_suggests_has_not_passed(journal, now, monkeypatch):
+    monkeypatch.setattr("calliope.domain.reacting.cause_ids.system_clock", lambda: int(now.timestamp()) * 1_000_000)
+    await order(journal, 1)
+    await run_as_0_12_0(Gateway(), "receptor", journal)
+    await assert_refused("receptor", journal, re.escape(f"such as datetime({now.year}, 1, 8, tzinfo=UTC)"))
+
+
 @pytest.mark.parametrize("partitions", [1, 2])
 async def test_renumbered_copies_know_that_a_receptor_has_run(journal, partitions):
     await order(journal, 1)
@@ -227,9 +257,16 @@ async def test_renumbered_copies_know_that_a_receptor_has_run(journal, partition
         await assert_refused("receptor", second, partitions=partitions)
 
 
-@pytest.mark.parametrize(("note", "text"), [("time", "Pass the same value again"), ("copy", "unique_ids=TIME")])
-async def test_the_stored_samples_are_read(journal, note, text):
+@pytest.mark.parametrize(
+    ("note", "text", "options"),
+    [
+        ("false", "Pass the same value again", {}),
+        ("time", "2020-01-01", {"unique_ids": FUTURE}),
+        ("copy", "unique_ids=TIME", {}),
+    ],
+)
+async def test_the_stored_samples_are_read(journal, note, text, options):
     sample = json.loads(SAMPLE.read_text())[note]
     payload = bytes.fromhex(sample["payload"])
     await journal.store.save_snapshot(StoredSnapshot(sample["id"], 1, StoredType(*sample["type"]), 0, payload))
-    await assert_refused("receptor", journal, text)
+    await assert_refused("receptor", journal, text, **options)

@@ -33,7 +33,7 @@ RESTORED = "this journal was restored, and its node has not started since; start
 
 RECOVERING = (
     "this journal may have lost data, and has not caught up with enough other members yet; connect them, and remove"
-    " each member that is gone for ever"
+    " each member that is gone for ever (in a space, revoke it at the hub)"
 )
 
 

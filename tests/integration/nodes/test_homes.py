@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Iterator
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import anyio
@@ -147,3 +148,36 @@ async def test_a_hub_and_a_reader_can_be_homes(tmp_path):
                 await until(lambda: printed)
             await kitchen.journal.event_stream("notes", Sold).persist(Sold(1))
     assert printed == ["sale"]
+
+
+@pytest.mark.parametrize("is_hub_restored", [False, True])
+async def test_a_device_on_a_new_disk_needs_only_a_hub_that_has_lost_nothing(
+    tmp_path, impatient, monkeypatch, is_hub_restored
+):
+    monkeypatch.setattr(homes, "CATCH_UP_SECONDS", 60)
+    folder = tmp_path / "hub"
+
+    def device(name: str, file: str = "") -> Node:
+        options = {"cluster": "shop", "replica_id": name, "secret": secrets[name], "peers": [hub.address]}
+        return Node.open(tmp_path / f"{file or name}.db", **options)
+
+    async with Hub.open(folder, listen=ANY_PORT) as hub:
+        await hub.registry.add_space("shop")
+        secrets = {name: await hub.registry.add_device("shop", name) for name in ("phone", "till")}
+        for name in secrets:
+            async with device(name) as node:
+                await node.sync()
+    if is_hub_restored:
+        shutil.copytree(folder, tmp_path / "restored")
+    async with Hub.open(folder, listen=ANY_PORT) as hub, device("till") as till, device("phone"):
+        await halls(till.journal, "till").execute("hall", Sold(8))
+        await till.wait_until_held("all")
+
+    folder = tmp_path / "restored" if is_hub_restored else folder
+    async with Hub.open(folder, listen=ANY_PORT) as hub, device("till", "new") as till, AsyncExitStack() as stack:
+        if is_hub_restored:  # only the phone has the sale
+            await till.sync()
+            await impatient(halls(till.journal, "till"), "revoke it at the hub")
+            await stack.enter_async_context(device("phone"))
+        with pytest.raises(Rejection):
+            await halls(till.journal, "till").execute("hall", Sold(8))

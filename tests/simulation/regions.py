@@ -20,8 +20,10 @@ from calliope import Journal
 from calliope.stores.memory import MemoryStore
 from crdts import LWWRegister, ORSet
 from replication import Node
+from replication.testing.application.replacements import CHANCE, TIMERS, simulated
+from replication.testing.application.wall_clocks import WallClockLoop
 from replication.transports.memory import MemoryConnection, MemoryNetwork
-from tests.simulation.node_stories import VirtualLoop, use_virtual_time
+from tests.simulation.node_stories import use_virtual_time
 
 T = TypeVar("T")
 
@@ -113,7 +115,7 @@ class Regions:
 
 def in_regions(script: Callable[[Regions], Awaitable[T]]) -> T:
     """Run a script, and return its result. The nodes that it has opened are closed."""
-    send, receive, loop = MemoryConnection.send, MemoryConnection.receive, VirtualLoop()
+    send, receive, loop = MemoryConnection.send, MemoryConnection.receive, WallClockLoop()
 
     async def run(patch: pytest.MonkeyPatch) -> T:
         async def send_with_time(connection: MemoryConnection, message: bytes) -> None:
@@ -133,7 +135,12 @@ def in_regions(script: Callable[[Regions], Awaitable[T]]) -> T:
             async with asyncio.timeout(1_000):
                 return await script(regions)
 
-    with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
+    with (
+        simulated({**TIMERS, **CHANCE}),  # the times of gossip rounds change a figure by a few percent
+        loop.travelling(),
+        pytest.MonkeyPatch.context() as patch,
+        asyncio.Runner(loop_factory=lambda: loop) as runner,
+    ):
         use_virtual_time(patch)
         return runner.run(run(patch))
 

@@ -11,6 +11,7 @@ import anyio
 import msgspec
 from msgspec.structs import replace
 
+from calliope.errors import JournalFormatError
 from calliope.limits import RESERVED, RESERVED_TYPES
 from calliope.runtime.system import monotonic
 from calliope.runtime.waking import Changes, SharedReads
@@ -35,6 +36,8 @@ RECOVERING = (
     "this journal may have lost data, and has not caught up with enough other members yet; connect them, and remove"
     " each member that is gone for ever (in a space, revoke it at the hub)"
 )
+
+UNREADABLE = "this process cannot tell whether the journal is behind; let its role SELECT from the table replica_fact"
 
 
 class Site(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -151,7 +154,18 @@ class SiteWatch:
     async def _read(self) -> None:
         store, began = self._store, monotonic()
         assert store is not None
-        restore, facts = await last_restore(store), await store.remembered()
+        self.site = await self._stored(store)
+        self._fresh_until = began + FRESH_SECONDS
+
+    @staticmethod
+    async def _stored(store: ReplicaStore) -> Site:
+        restore = await last_restore(store)
+        try:
+            facts = await store.remembered()
+        except JournalFormatError as error:  # a role that lacks this right can do all that needs no home
+            if not is_node_log(store.log_id):
+                return Site(behind=NO_NODE)
+            return Site(replica_of(store.log_id), behind=f"{UNREADABLE}: {error}")
         site = site_in(facts)
         if site is None and is_node_log(store.log_id):  # its node is of an earlier release, or is just starting
             site = Site(replica_of(store.log_id), restore=facts.get("known_restore", b"").decode())
@@ -161,4 +175,4 @@ class SiteWatch:
             site = replace(site, behind=RESTORED)
         elif facts.get("recovering") and not site.is_recovering:  # the protocol stores this before any entry arrives
             site = replace(site, behind=RECOVERING)
-        self.site, self._fresh_until = site, began + FRESH_SECONDS
+        return site

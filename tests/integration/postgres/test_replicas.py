@@ -10,6 +10,7 @@ import pytest
 from anyio.lowlevel import checkpoint
 
 from calliope import CorruptRecordError, Journal, JournalBusyError, Query, StorageError
+from calliope.domain import HomeError
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres import store as postgres_store
 from calliope.stores.postgres.client.address import PostgresAddress
@@ -38,6 +39,7 @@ from tests.integration.nodes.replicas_on_servers import (
     same,
     written_while_killed,
 )
+from tests.unit.replication.homes.box_office import Sold, halls
 
 pytestmark = pytest.mark.anyio
 
@@ -330,6 +332,15 @@ async def test_a_role_that_may_not_read_facts_gets_bookmarks(url, has_node, capl
         seen = await journal.read(Query(types=[Written]))
         await journal.event_stream("t", Written).persist(Written("second"), unless=seen.changed)
     assert not caplog.messages
+
+
+async def test_a_role_that_may_not_read_facts_decides_nothing_for_a_home(url, monkeypatch):
+    monkeypatch.setattr("calliope.domain.homes.CATCH_UP_SECONDS", 0.1)
+    role, role_url = await as_documented_role(url)
+    of(url, f"REVOKE ALL ON replica_fact FROM {role}")
+    async with Node.open(url, replica_id="berlin"), Journal.open(role_url) as journal:
+        with pytest.raises(HomeError, match="SELECT from the table replica_fact"):
+            await halls(journal, "berlin").execute("hall", Sold(1))
 
 
 async def test_a_role_that_may_not_delete_states_stores_absent_ones_and_names_the_grant_once(

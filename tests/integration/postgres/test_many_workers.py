@@ -7,8 +7,11 @@ import pytest
 
 from calliope import CalliopeError, ExpectedVersionError, Journal
 from calliope.domain import JournalOffsets
+from calliope.domain.reacting.leader_election import Note
+from calliope.stores.notes import RENEWED_ROW
 from calliope.stores.postgres.client.address import PostgresAddress
 from tests.helpers.counting_proxy import counting_proxy
+from tests.helpers.waiting import until
 from tests.integration.postgres import statements
 
 pytestmark = pytest.mark.anyio
@@ -126,3 +129,17 @@ async def test_no_offset_is_saved_in_a_journal_that_has_gone_back(offsets, url):
         await offsets.save_offset("mails", 9)
 
     assert statements.value_of(url, "SELECT count(*) FROM snapshot WHERE sequence_number = 9") == 0
+
+
+async def test_a_renewal_waits_for_the_lock_and_then_takes_one_statement(offsets, journal, proxy, url):
+    note_id, note = "calliope:turn:mails:worker", Note(1, 1, "")
+    waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%AS saved%'"
+    proxy.reset()
+    async with anyio.create_task_group() as tasks:
+        with PostgresAddress.parse(url).connect() as holder, holder.transaction():
+            holder.execute("SELECT FROM journal FOR UPDATE")
+            tasks.start_soon(lambda: journal.snapshots.save_snapshot(note_id, note, sequence_number=RENEWED_ROW))
+            await until(lambda: statements.value_of(url, waiting))
+
+    assert (await journal.snapshots.load_snapshot(note_id, Note)).state == note
+    assert not count(proxy, "INSERT INTO writer")

@@ -23,3 +23,13 @@ def test_it_delays_the_server_and_reports_speeds_and_waits():
     assert text.count("calliope: persist") == text.count("calliope: Repository.execute") == 2
     assert text.count("group_commit=yes") == 4
     assert text.count("the longest wait") == 2
+
+
+@pytest.mark.parametrize(
+    "kind", ["hot", "jobs", "timers", "sagas", pytest.param("mails", marks=pytest.mark.release_check)]
+)
+def test_background_work_is_measured_with_one_worker_and_with_several(kind):
+    sizes = ["--workers=2", "--processes=1", "--seconds=1", "--items=8", "--round-trip=1", "--sync=1", "--kinds", kind]
+    command = [sys.executable, "-m", "benchmarks.background_work", *sizes]
+    text = subprocess.check_output(command, cwd=Path(__file__).parents[3], text=True, timeout=PATIENCE_SECONDS)
+    assert re.search(rf"^\| {kind}( \| [\d,]+){{3}} \|$", text, re.MULTILINE)

@@ -5,7 +5,7 @@ import tarfile
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from calliope.domain import Decider, Repository
+from calliope.domain import Decider, Repository, all_stand
 from replication import Node
 from tests.unit.personal.people import Registered
 from tests.unit.retention.snapshots import chats_of
@@ -14,7 +14,7 @@ EMAILS = Decider((), lambda event, emails: event, lambda emails, event: (*emails
 
 
 def emails_of(node: Node) -> Repository:
-    options = {"state_type": tuple[str, ...], "snapshot_every": 2}
+    options = {"state_type": tuple[str, ...], "snapshot_every": 2, "conflict_policy": all_stand}
     return Repository(node.journal, EMAILS, Registered, replica_id=node.replica_id, **options)
 
 

@@ -38,7 +38,7 @@ async def run(tmp_path):
                 await buy(journal, name)
         async with Node.open(tmp_path / name / "oslo.db", replica_id="oslo", peers=[rome.address], local=[""]) as oslo:
             with anyio.fail_after(60):
-                await oslo.journal.live_records(await rome.journal.head(), event_type=Bought).run_first()
+                await oslo.journal.live_records(event_type=Bought).take(1 + await rome.journal.head()).run_drain()
             yield oslo.journal
 
     async with Node.open("memory://", replica_id="rome", listen="127.0.0.1:0") as rome:

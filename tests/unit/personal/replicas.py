@@ -30,6 +30,7 @@ class Cluster:
 
     def node(self, name: str, *peers: str, **options) -> Node:
         options.setdefault("keys", self.file(name, "keys"))
+        options.setdefault("local", ["local"])
         transport = self.network.transport(name, address=name)
         url = self.file(name, "journal")
         return Node.open(url, replica_id=name, peers=peers, transport=transport, settings=QUICK, **options)

@@ -6,7 +6,7 @@ from shutil import rmtree
 import anyio
 import pytest
 
-from calliope.domain import Decider, InMemory, Projection, Repository
+from calliope.domain import Decider, InMemory, Projection, Repository, all_stand
 from calliope.personal import KeyFile
 from replication.engine.compression import Compressor
 from replication.transports.memory import MemoryConnection
@@ -105,7 +105,10 @@ async def test_plain_streams_of_other_replicas_forget_once(cluster):
 async def test_views_aggregates_and_snapshots_of_other_replicas_forget(cluster):
     decider = Decider((), lambda command, state: command, lambda state, event: (*state, event.email))
     async with cluster.node("a") as a, cluster.node("b", "a") as b:
-        here, there = (Repository(node.journal, decider, Registered, replica_id=node.replica_id) for node in (a, b))
+        here, there = (
+            Repository(node.journal, decider, Registered, replica_id=node.replica_id, conflict_policy=all_stand)
+            for node in (a, b)
+        )
         await here.execute("people", BOTH)
         await emails(b, 2)
         assert (await there.load("people")).state == (ADA, GRACE)

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from calliope import Journal
-from calliope.domain import Repository, UnsavedSnapshotWarning
+from calliope.domain import Repository, UnsavedSnapshotWarning, all_stand
 from calliope.domain.aggregates.resuming import SharedSnapshots
 from calliope.errors import KeyStoreError
 from calliope.retention.snapshots.states import keys_of, state_in
@@ -117,12 +117,22 @@ async def test_errors_show_no_personal_data_and_a_journal_without_keys_reads_non
         await register(a, ADA, GRACE, "c", "d")
         [snapshot] = await snapshots_in(a.journal, "people")
         assert len(keys_of(snapshot.state)) == 4
-        numbers = Repository(a.journal, EMAILS, Registered, replica_id="a", state_type=list[int], snapshot_every=2)
+        numbers = Repository(
+            a.journal,
+            EMAILS,
+            Registered,
+            replica_id="a",
+            conflict_policy=all_stand,
+            state_type=list[int],
+            snapshot_every=2,
+        )
         with pytest.warns((UnreadableSnapshotWarning, UnsavedSnapshotWarning)) as warned:
             await numbers.execute("people", Registered("e", "e"))
         assert {each.category for each in warned} == {UnreadableSnapshotWarning, UnsavedSnapshotWarning}
         assert not [each for each in warned if "ada" in str(each.message)]
     async with Journal.open(cluster.file("a", "journal")) as journal:
-        emails = Repository(journal, EMAILS, Registered, replica_id="a", state_type=tuple[str, ...])
+        emails = Repository(
+            journal, EMAILS, Registered, replica_id="a", conflict_policy=all_stand, state_type=tuple[str, ...]
+        )
         with pytest.warns(UnreadableSnapshotWarning, match="encrypted"), pytest.raises(KeyStoreError):
             await emails.load("people")

@@ -70,4 +70,8 @@ async def test_a_backup_from_before_the_first_state_brings_no_deleted_event_back
     shop.add("order-2", 2)
     with pytest.raises(OutboxError, match="may have stored this row before"):
         await shop.relay(journal).catch_up()
+    assert await numbers(journal, "order-2") == []  # it waits behind the parked row
+    relay = shop.relay(journal)
+    await relay.discard(*await relay.parked())
+    await relay.catch_up()
     assert (await numbers(journal, "order-1"), await numbers(journal, "order-2")) == ([], [2])

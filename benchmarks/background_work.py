@@ -45,7 +45,7 @@ if HAS_PGQUEUER := bool(find_spec("pgqueuer") and find_spec("asyncpg")):
 
 WORK_SYNCS, PARALLELISM, PARTITIONS = 5, 16, 16
 LEAD_SECONDS = 3
-"""How long before their time the jobs and timers of a burst are added. Workers get as long to find each other."""
+"""How long jobs and timers exist before their time, at least. Workers get as long to find each other."""
 
 WARM_UP_ITEMS = 32
 ACCOUNTS = {"shared": 64, "hot": 1}
@@ -67,6 +67,7 @@ class Rig(NamedTuple):
 
     url: str
     schema: str
+    trip_seconds: float
     work_seconds: float
     handled: Any
 
@@ -140,7 +141,8 @@ def _run_process(kind: str, rig: Rig, workers: int) -> None:
 
 async def _add(kind: str, rig: Rig, target: Any, items: list[str]) -> float:
     """Add items; return when they are due."""
-    due = time.time() + (LEAD_SECONDS if kind in ("jobs", "timers") else 0)
+    lead = LEAD_SECONDS + len(items) * rig.trip_seconds if kind in ("jobs", "timers") else 0  # each takes a read
+    due = time.time() + lead
     at = datetime.fromtimestamp(due, UTC)
     if kind == "pgqueuer":
         await target.enqueue(["work"] * len(items), [None] * len(items), [0] * len(items))
@@ -150,6 +152,8 @@ async def _add(kind: str, rig: Rig, target: Any, items: list[str]) -> float:
         await asyncio.gather(*[Timers(target, "work").set(item, at=at) for item in items])
     else:
         await asyncio.gather(*[target.event_stream(f"order-{item}", Ordered).persist(Ordered(item)) for item in items])
+    if lead and time.time() > due:
+        raise RuntimeError("the items were due before all had been added; the machine is too busy")
     return due
 
 
@@ -185,7 +189,7 @@ def _speed(kind: str, url: str, workers: int, options: argparse.Namespace) -> fl
         with fleet(options.processes, options.seconds) as measure:
             return measure(partial(_commanding, url, schema, ACCOUNTS[kind]), workers).calls_per_second
     context = multiprocessing.get_context("spawn")
-    rig = Rig(url, schema, WORK_SYNCS * options.sync / 1000, context.Value("q", 0))
+    rig = Rig(url, schema, options.round_trip / 1000, WORK_SYNCS * options.sync / 1000, context.Value("q", 0))
     shares = [len(range(first, workers, options.processes)) for first in range(options.processes)]
     processes = [context.Process(target=_run_process, args=(kind, rig, share)) for share in shares if share]
 

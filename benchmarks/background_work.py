@@ -63,13 +63,14 @@ class Billed:
 
 
 class Rig(NamedTuple):
-    """What a worker needs to know. `handled` counts the items of all processes."""
+    """What a worker needs to know. `handled` counts the items of all processes, and `connected` the workers."""
 
     url: str
     schema: str
     trip_seconds: float
     work_seconds: float
     handled: Any
+    connected: Any
 
     def journal(self) -> Journal:
         return Journal.open(url_of_schema(self.url, self.schema))
@@ -77,6 +78,10 @@ class Rig(NamedTuple):
     def count(self) -> None:
         with self.handled.get_lock():
             self.handled.value += 1
+
+    def note_connected(self) -> None:
+        with self.connected.get_lock():
+            self.connected.value += 1
 
     async def work(self, *_: object) -> None:
         await asyncio.sleep(self.work_seconds)
@@ -105,9 +110,11 @@ async def _run_worker(kind: str, rig: Rig) -> None:
         if kind == "pgqueuer":
             manager = QueueManager(await rig.queries(stack))
             manager.entrypoint("work")(rig.work)
+            rig.note_connected()
             await manager.run(batch_size=PARALLELISM // 2, max_concurrent_tasks=PARALLELISM)
             return
         journal = await stack.enter_async_context(rig.journal())
+        rig.note_connected()
         if kind == "jobs":
             await Scheduler(journal, "work", {"work": rig.work}, parallelism=PARALLELISM).run()
         elif kind == "timers":
@@ -157,7 +164,7 @@ async def _add(kind: str, rig: Rig, target: Any, items: list[str]) -> float:
     return due
 
 
-async def _burst(kind: str, rig: Rig, size: int, start_workers: Callable[[], None]) -> float:
+async def _burst(kind: str, rig: Rig, size: int, workers: int, start_workers: Callable[[], None]) -> float:
     """Return how many items of a burst are handled in a second."""
 
     async def count_timers() -> None:
@@ -177,8 +184,11 @@ async def _burst(kind: str, rig: Rig, size: int, start_workers: Callable[[], Non
         elif kind == "timers":
             stack.callback(asyncio.create_task(count_timers()).cancel)
         start_workers()
+        while rig.connected.value < workers:  # noqa: ASYNC110 - other processes count
+            await asyncio.sleep(0.05)
         await seconds_for(range(WARM_UP_ITEMS))
-        await asyncio.sleep(5 * LEAD_SECONDS if kind == "mails" else LEAD_SECONDS)  # each partition has an election
+        # The workers of a projection join one after another, and each time partitions move.
+        await asyncio.sleep(LEAD_SECONDS + (2 * workers if kind == "mails" else 0))
         return size / await seconds_for(range(WARM_UP_ITEMS, WARM_UP_ITEMS + size))
 
 
@@ -189,7 +199,14 @@ def _speed(kind: str, url: str, workers: int, options: argparse.Namespace) -> fl
         with fleet(options.processes, options.seconds) as measure:
             return measure(partial(_commanding, url, schema, ACCOUNTS[kind]), workers).calls_per_second
     context = multiprocessing.get_context("spawn")
-    rig = Rig(url, schema, options.round_trip / 1000, WORK_SYNCS * options.sync / 1000, context.Value("q", 0))
+    rig = Rig(
+        url,
+        schema,
+        options.round_trip / 1000,
+        WORK_SYNCS * options.sync / 1000,
+        context.Value("q", 0),
+        context.Value("q", 0),
+    )
     shares = [len(range(first, workers, options.processes)) for first in range(options.processes)]
     processes = [context.Process(target=_run_process, args=(kind, rig, share)) for share in shares if share]
 
@@ -198,7 +215,7 @@ def _speed(kind: str, url: str, workers: int, options: argparse.Namespace) -> fl
             process.start()
 
     try:
-        return asyncio.run(_burst(kind, rig, options.items or BURSTS[kind], start_workers))
+        return asyncio.run(_burst(kind, rig, options.items or BURSTS[kind], workers, start_workers))
     finally:
         for process in processes:
             with suppress(AttributeError):  # it has not been started

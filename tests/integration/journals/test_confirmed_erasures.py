@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from calliope import Journal, UntypedEvent
-from calliope.domain import AtLeastOnce, JournalOffsets, Projection, ProjectionParkedError
+from calliope.domain import EVERY_SITE, AtLeastOnce, JournalOffsets, Projection, ProjectionParkedError
 from calliope.inspection import wait_until_forgotten
 from replication.transports.memory import MemoryNetwork
 from tests.helpers import postgres
@@ -39,7 +39,7 @@ async def start(server, tmp_path, anyio_backend):
     if server == "sqlite":
         start = partial(opened, tmp_path)
     elif server == "replica":
-        async with cluster_in(tmp_path) as cluster, cluster.node("a") as node:
+        async with cluster_in(tmp_path) as cluster, cluster.node("a", local=[""]) as node:
             await people(node).persist(Registered("ada", ADA))
         start = partial(cluster.journal, "a")
     else:
@@ -140,7 +140,7 @@ async def test_a_parked_mail_keeps_no_address(start, keeps, tmp_path, caplog):
     async with start() as journal:
         await journal.event_stream("moves", Moved).persist(Moved("ada", "GB"))
         target = AtLeastOnce(None, JournalOffsets(journal))
-        mails = Projection("mails", journal, target, attempts=1, keeps_personal_data=keeps)
+        mails = Projection("mails", journal, target, attempts=1, keeps_personal_data=keeps, home=EVERY_SITE)
 
         @mails.on(Moved)
         async def send(record, _) -> None:

@@ -18,6 +18,7 @@ from calliope import (
     PersistReply,
     RecordedEvent,
     Source,
+    StaleBookmarkError,
     StreamSummary,
 )
 from tests.helpers import nats, postgres
@@ -237,6 +238,8 @@ class JournalMachine(Machine):
     )
     async def read_across_streams(self, span, tags, types, prefix, demand):
         (after, until), (asked_for, names) = span, types
+        if not self.dense:
+            after = min(after, len(self.log))  # the journal's end can be later than its last record
         expected = [
             entry
             for entry in self.log
@@ -255,7 +258,11 @@ class JournalMachine(Machine):
                 types=asked_for,
                 prefix=prefix,
             )
-            assert self._entries_of(name, await _limited(records, demand).run_collect(), expected) == expected
+            if after > len(self.log):
+                with pytest.raises(StaleBookmarkError):
+                    await _limited(records, demand).run_collect()
+            else:
+                assert self._entries_of(name, await _limited(records, demand).run_collect(), expected) == expected
 
     @rule(prefix=["", "a", "a-", "ü", "z"])
     async def list_streams(self, prefix):
@@ -288,8 +295,7 @@ class JournalMachine(Machine):
                 after,
             )
         else:
-            if not self.dense:
-                after = min(after, len(self.log))  # future positions are unknown
+            after = min(after, len(self.log))  # a later position is refused; see `read_across_streams`
             reader = LiveReader(
                 lambda journal, position: journal.live_records(position, tags=() if tag is None else tag),
                 lambda entry: tag is None or tag in entry.tags,

@@ -118,11 +118,13 @@ class World:
         self.changed_at = 0.0
 
     async def __aenter__(self) -> Self:
-        if self._has_marks:
-            self._stack.enter_context(patch("replication.node.begin_log", _continue_log))
-        await self._stack.enter_async_context(self._network)
-        await self.heal()
-        await self._story.sleep(5)
+        async with AsyncExitStack() as stack:  # a failed start must not leave the patch to later tests
+            if self._has_marks:
+                stack.enter_context(patch("replication.node.begin_log", _continue_log))
+            await stack.enter_async_context(self._network)
+            await self.heal()
+            await self._story.sleep(5)
+            self._stack = stack.pop_all()
         return self
 
     async def __aexit__(self, *_: object) -> None:

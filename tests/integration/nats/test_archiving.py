@@ -120,7 +120,7 @@ async def test_only_replicated_events_raise_the_format_to_3(cluster):
         info = await store._run(lambda: stream_info(store._connection, store.address.name))
         return info.config.metadata["calliope.format"]
 
-    async with cluster.node("anna") as anna:
+    async with cluster.node("anna", local=["p"]) as anna:
         await write(anna.journal, "pp")
         await anna.journal.archive(prefix="p")
         assert await format_of_events(anna) == "2"

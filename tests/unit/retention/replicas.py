@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import anyio
 
 from calliope import Journal
-from calliope.domain import Decider, Repository
+from calliope.domain import Decider, Repository, all_stand
 from calliope.retention.replicated.whole_log import WholeLog
 from calliope.stores.replica.archiving import archived_log
 from crdts import VersionVector
@@ -45,7 +45,7 @@ def chat(node: Node, stream_id: str = "chat"):
 
 
 def chats(node: Node):
-    return Repository(node.journal, CHAT, Said, replica_id=node.replica_id)
+    return Repository(node.journal, CHAT, Said, replica_id=node.replica_id, conflict_policy=all_stand)
 
 
 async def say(node: Node, texts, stream_id: str = "chat", **options) -> None:

@@ -36,6 +36,7 @@ class Cluster:
 
     def node(self, name: str, *peers: str, **options) -> Node:
         options.setdefault("archive", self.url(f"{name}_old"))
+        options.setdefault("local", [""])
         transport = self.network.transport(name, address=name)
         return Node.open(self.url(name), replica_id=name, peers=peers, transport=transport, settings=QUICK, **options)
 

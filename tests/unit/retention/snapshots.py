@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from calliope import Journal
-from calliope.domain import Repository
+from calliope.domain import Repository, all_stand
 from calliope.retention.replicated.mover import LogMover
 from calliope.retention.snapshots.record import SharedSnapshot
 from calliope.retention.snapshots.stream import newest_snapshots
@@ -14,7 +14,7 @@ from tests.unit.retention.replicas import CHAT, Said, entries_in, log_of
 
 
 def chats_of(journal: Journal, replica_id: str, decider=CHAT, **options) -> Repository:
-    options = {"state_type": tuple[str, ...], "snapshot_every": 2, **options}
+    options = {"state_type": tuple[str, ...], "snapshot_every": 2, "conflict_policy": all_stand, **options}
     return Repository(journal, decider, Said, replica_id=replica_id, **options)
 
 

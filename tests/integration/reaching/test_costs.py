@@ -64,7 +64,7 @@ def openings(monkeypatch):
 
 @with_libpq
 @pytest.mark.parametrize("workers", [1, 4])
-async def test_a_request_takes_six_round_trips_and_three_for_each_further_worker(journal, proxy, workers, driver):
+async def test_a_request_takes_six_round_trips_and_four_for_each_further_worker(journal, proxy, workers, driver):
     async with AsyncExitStack() as stack:
         view = await stack.enter_async_context(SqlView(proxy.url, SOLD))
         projections = [sales(journal, view, insert) for _ in range(workers)]
@@ -76,8 +76,9 @@ async def test_a_request_takes_six_round_trips_and_three_for_each_further_worker
             await order(journal, [number], *projections)
             assert await view.fetch("SELECT count(*) FROM sold") == [(number + 1,)]
             costs.append(proxy.round_trips)
+    # One round trip of each further worker turns off the sync of its commit.
     # Some requests also connect, prepare, or meet a report. psycopg2 sends a statement when it leaves autocommit mode.
-    assert min(costs[20:]) == 6 + 3 * (workers - 1) + (driver == "psycopg2")
+    assert min(costs[20:]) == 6 + 4 * (workers - 1) + (driver == "psycopg2")
 
 
 @with_libpq

@@ -278,7 +278,9 @@ def check_consumer(program=BROKER, **options):
         assert {order for name, order in acknowledged if name == node.replica_id} <= set(orders)
 
     actions = {deliver: {"order": st.sampled_from("123456"), "turns": TURNS}}
-    check_application(only_node, actions, each_acknowledged_message_is_stored_once, prepare=begin, **options)
+    check_application(
+        only_node, actions, each_acknowledged_message_is_stored_once, prepare=begin, local=["order-"], **options
+    )
 
 
 def check_cart(**options):

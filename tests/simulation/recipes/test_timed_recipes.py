@@ -54,7 +54,7 @@ async def price_of(keys, product):
         return cached
     cents = database[product]
     await keys.delete(f"price/{product}")
-    await keys.update(f"price/{product}", LWWRegister, lambda price: price.assign(cents), expires_after=SECONDS)
+    await keys.update(f"price/{product}", LWWRegister, lambda price: price.assign(cents))
     return cents
 
 async def invalidate(keys, product):
@@ -75,7 +75,7 @@ async def log_out(keys, session):
 """
 
 MISTAKES = {  # the story, the wrong program, and the promise that it breaks
-    "a cache that invalidates with delete": (
+    "a cache that invalidates with delete, and sets no time": (
         cache_story,
         CACHE + DELETING_CACHE,
         "an old price is served for at most the time to live",

@@ -12,8 +12,6 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import cast
 
-from anyio import to_thread
-
 from calliope.copying.copier import Copier, Tell, is_of_replica
 from calliope.copying.errors import CopyError, CopyRefusedError
 from calliope.copying.exact import ExactCopy
@@ -38,6 +36,7 @@ from calliope.journal import Journal
 from calliope.retention.ledger import LEDGER_ID, ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import version_of
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.files import sync_folder
 from calliope.stores.opening import frozen, is_on_server, path_of
 from calliope.stores.protocol import EventStore
@@ -103,7 +102,7 @@ async def save_backup(
     earlier: Path | None = None,
 ) -> Manifest:
     """Do as `back_up`. The files of records that an `earlier` backup has become hard links to those."""
-    goal = await to_thread.run_sync(_free_folder, folder)
+    goal = await run_in_thread(_free_folder, folder)
     async with Journal.open(journal, archive=archive, read_only=True) as live, AsyncExitStack() as stack:
         parts = {JOURNAL: _Part(journal, live.store)}
         if archive is not None and live.reader.archive is not None:
@@ -112,7 +111,7 @@ async def save_backup(
             stack.push_async_callback(part.aclose)
         given = await noted_folder(live.store) if files is None else Path(files)
         remedy = "name their folder with files (on the command line: --files)"
-        sources = await to_thread.run_sync(folders_of, journal, given, remedy)
+        sources = await run_in_thread(folders_of, journal, given, remedy)
         shared = earlier and earlier / RECORD_FILES
         for _ in range(ATTEMPTS_MAX):
             if not ignore_missing_archives:
@@ -120,9 +119,9 @@ async def save_backup(
             with partial_folder(goal) as partial:
                 if await _saved(live.store, parts, partial, on_progress):
                     for source in sources:  # after the journal, so that no saved record lacks its file
-                        await to_thread.run_sync(add_files, source, partial / RECORD_FILES, shared)
+                        await run_in_thread(add_files, source, partial / RECORD_FILES, shared)
                     manifest = await _checked(partial, ignore_missing_archives=ignore_missing_archives)
-                    await to_thread.run_sync(_publish, partial, manifest, goal)
+                    await run_in_thread(_publish, partial, manifest, goal)
                     return manifest
     raise CopyError(
         f"events were archived or deleted during each of {ATTEMPTS_MAX} attempts, so there is no backup: make it"
@@ -218,7 +217,7 @@ async def _checked(folder: Path, *, ignore_missing_archives: bool) -> Manifest:
             await _check_archives(saved)
         kept = saved.reader.archive
         journals = await SavedJournal.of(saved.store), await SavedJournal.of(kept.store) if kept else None
-    count = len(await to_thread.run_sync(files_in, folder / RECORD_FILES))
+    count = len(await run_in_thread(files_in, folder / RECORD_FILES))
     return Manifest(*journals, FORMAT_WITH_FILES if count else FORMAT, count)
 
 

@@ -17,10 +17,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import anyio
 import msgspec
 
 from calliope.copying.errors import CopyRefusedError
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.files import sync_folder
 from calliope.stores.protocol import EventStore, head_of
 from calliope.stores.replica.record_files import ENDING, files_in
@@ -111,7 +111,7 @@ async def save_file(frozen: FrozenFile, path: Path) -> None:
 async def close_for_good(store: SqliteStore) -> None:
     """Close a journal so that it is one file, which can be moved."""
     await store.aclose()
-    await anyio.Path(f"{store.path}-mark").unlink(missing_ok=True)
+    await run_in_thread(lambda: Path(f"{store.path}-mark").unlink(missing_ok=True))
 
 
 @contextmanager

@@ -10,8 +10,6 @@ from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
-from anyio import to_thread
-
 from calliope.copying.copier import Copier, Tell, is_of_replica
 from calliope.copying.errors import CopyRefusedError
 from calliope.copying.exact import ExactCopy, can_keep_positions
@@ -31,6 +29,7 @@ from calliope.copying.place import NOTE_ID
 from calliope.copying.record_files import add_files
 from calliope.retention.reader import WholeReader
 from calliope.runtime.shown_url import without_password
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.files import sync_folder
 from calliope.stores.opening import is_on_server, opener, path_of
 from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
@@ -75,7 +74,7 @@ async def restore(
     After an error, a cancellation or a kill, no program can open a partly restored journal. Call again to continue.
     """
     saved = Path(folder)
-    manifest = await to_thread.run_sync(read_manifest, saved)
+    manifest = await run_in_thread(read_manifest, saved)
     if (archive is None) != (manifest.archive is None):
         need = "has an archive: name its new place with" if archive is None else "has no archive: leave out"
         raise CopyRefusedError(f"the backup {folder} {need} archive (on the command line: --archive)")
@@ -106,7 +105,7 @@ async def _planned(
     path, has_files = path_of(url), file.name == JOURNAL and file.with_name(RECORD_FILES).exists()
     if path is None and not is_on_server(url):
         raise CopyRefusedError(f"a restore needs a path or the URL of a server, not {url}")
-    if path is not None and await to_thread.run_sync(_is_free, path):
+    if path is not None and await run_in_thread(_is_free, path):
         if files is None and has_files and (noted := await noted_folder(source)):
             raise CopyRefusedError(
                 f"the node of this backup had its files in {noted}: name that or a new folder with files (on the"
@@ -148,8 +147,8 @@ async def _restore_file(file: Path, path: Path, files: Path | None) -> None:
         finally:
             await close_for_good(store)
         if file.name == JOURNAL:
-            await to_thread.run_sync(add_files, file.with_name(RECORD_FILES), files or beside(path))
-        await to_thread.run_sync(_publish, folder / JOURNAL, path)
+            await run_in_thread(add_files, file.with_name(RECORD_FILES), files or beside(path))
+        await run_in_thread(_publish, folder / JOURNAL, path)
 
 
 def _publish(file: Path, path: Path) -> None:

@@ -1,8 +1,11 @@
-"""`Threads`: worker threads for calls that can hang, such as questions to a server.
+"""The library's worker threads: `run_in_thread`, and `Threads` for calls that can hang, such as questions to a server.
+
+Neither uses anyio's default limiter or asyncio's default executor. These belong to the application: FastAPI runs its
+`def` endpoints there. If all of them wait for the library through a bridge, it would never get a thread.
 
 By default anyio lets a cancelled caller wait for its thread; since 4.17 also at `asyncio.timeout` and `Task.cancel`.
 That is right for a local disk. `abandon_on_cancel` alone is not enough for a server: abandoned calls would take all of
-anyio's shared threads, or before 4.17 start one thread each, and their answers would be lost.
+the shared threads, or before 4.17 start one thread each, and their answers would be lost.
 
 Invariant: a call holds its place from before its thread begins until that thread has left the call.
 """
@@ -11,15 +14,37 @@ import math
 import threading
 from collections.abc import Callable, Hashable
 from contextlib import suppress
-from typing import Generic, TypeVar, cast
+from typing import Generic, TypeVar, TypeVarTuple, cast
 
 import anyio
 from anyio import to_thread
+from anyio.lowlevel import RunVar
 
 from calliope.runtime.event_loop import EventLoop, EventLoopEndedError
 from calliope.runtime.waking import Changes
 
 T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+_SHARED_THREADS = 40
+_shared_limiter = RunVar[anyio.CapacityLimiter]("calliope's threads")
+
+
+async def run_in_thread(
+    function: Callable[[*Arguments], T],
+    *arguments: *Arguments,
+    abandon_on_cancel: bool = False,
+    limiter: anyio.CapacityLimiter | None = None,
+) -> T:
+    """Return the result of a call in a worker thread, like `anyio.to_thread.run_sync`.
+
+    Without a limiter, the call shares the library's threads of this event loop. Give code of the application a limiter
+    of its own: it may wait for long, or for the library.
+    """
+    if limiter is None and (limiter := _shared_limiter.get(None)) is None:
+        limiter = anyio.CapacityLimiter(_SHARED_THREADS)
+        _shared_limiter.set(limiter)
+    return await to_thread.run_sync(function, *arguments, abandon_on_cancel=abandon_on_cancel, limiter=limiter)
 
 
 class _Call(Generic[T]):

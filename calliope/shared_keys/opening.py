@@ -3,11 +3,10 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from anyio import to_thread
-
 from calliope.errors import JournalError
 from calliope.personal.forgetting import Erasures, KeysDestroyed
 from calliope.personal.keyring import Keyring
+from calliope.runtime.threads import run_in_thread
 from calliope.shared_keys.forgotten import Forgotten
 from calliope.shared_keys.keyless import KeylessPeople
 from calliope.shared_keys.shared_keys import SharedKeys
@@ -30,7 +29,7 @@ async def open_keys(
 ) -> tuple[Erasures, SharedKeys | None]:
     """Open the keyring and complete interrupted erasures. There are shared keys if the store can be a replica."""
     keyring.setbacks = store.tail.setbacks
-    await to_thread.run_sync(keyring.open)
+    await run_in_thread(keyring.open)
     erasures = Erasures(keyring, Forgotten(store, lambda stream_id: event_stream(stream_id, KeysDestroyed)))
     await erasures.heed()
     with suppress(JournalError):  # the journal must open on a full disk too; its first view tries again
@@ -42,5 +41,5 @@ async def open_keys(
         await shared.catch_up()
         await shared.enrol(node_id)
     keyring.forgotten_among = KeylessPeople(erasures, shared).among
-    await to_thread.run_sync(keyring.begin, frozenset(erasures.recorded))
+    await run_in_thread(keyring.begin, frozenset(erasures.recorded))
     return erasures, shared

@@ -21,6 +21,7 @@ from aiohttp import web
 
 from calliope import JournalBusyError
 from calliope.runtime.forks import keep_from_children
+from calliope.runtime.threads import run_in_thread
 from replication.asgi.connecting import BACKLOG, POLLING_SECONDS, as_sent_by_client
 from replication.http_api.server import ENDING_SECONDS
 from replication.restarts.node_lock import try_lock
@@ -132,7 +133,7 @@ async def _serving(application: web.Application, path: Path) -> AsyncIterator[No
         keep_from_children(listener.fileno())
         try:
             await runner.setup()
-            await anyio.Path(path).unlink(missing_ok=True)  # the socket of the worker that served before
+            await run_in_thread(lambda: path.unlink(missing_ok=True))  # the socket of the worker that served before
             listener.bind(os.fspath(path))
             await web.SockSite(runner, listener, backlog=BACKLOG).start()
             yield

@@ -28,6 +28,7 @@ from zeroconf import DNSRecord, ServiceInfo  # type: ignore[attr-defined]  # its
 
 from calliope.flow.operators.retrying import Backoff
 from calliope.runtime.background_tasks import single_error
+from calliope.runtime.threads import run_in_thread
 from replication.addresses import is_loopback, parsed
 from replication.connections.adapters import Network, present_network
 from replication.connections.directory import LIFETIME_SECONDS, SERVICE_TYPE, Directory, properties_of
@@ -162,7 +163,7 @@ class Discovery:
 
     async def _look(self, host: str) -> Network:
         # In a thread, because a machine with many containers has hundreds of adapters.
-        return await asyncio.to_thread(present_network, host, self._interfaces)
+        return await run_in_thread(present_network, host, self._interfaces)
 
     async def _report_news(self, directory: Directory, network: Network) -> None:
         while True:

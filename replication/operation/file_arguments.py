@@ -4,12 +4,14 @@ import io
 import os
 from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from inspect import iscoroutinefunction
 from pathlib import Path
 from typing import IO, Any, TypeAlias
 
-from anyio import to_thread
+from anyio import CapacityLimiter
 
+from calliope.runtime.threads import run_in_thread
 from replication.engine.files.file import FILE_BYTES_MAX, File, checked_file
 
 Content: TypeAlias = bytes | bytearray | memoryview | str | os.PathLike[str] | IO[bytes] | AsyncIterable[bytes]
@@ -52,9 +54,9 @@ async def blocks_of(source: Any) -> AsyncGenerator[bytes, None]:
     """Yield the bytes of an opened source, at most 1 MiB at a time."""
     if hasattr(source, "read"):  # first, because iterating over a stream gives lines of any length
         read = source.read
-        while block := await (
-            read(_BLOCK_BYTES) if iscoroutinefunction(read) else to_thread.run_sync(read, _BLOCK_BYTES)
-        ):
+        if not iscoroutinefunction(read):
+            read = partial(run_in_thread, read, limiter=CapacityLimiter(1))  # an upload may wait for its client
+        while block := await read(_BLOCK_BYTES):
             yield _checked_block(block)
     else:
         async for block in source:

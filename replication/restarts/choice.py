@@ -1,7 +1,6 @@
 """Chooses the log that a node writes after its start: the last one if the mark allows it, or else a new one."""
 
-import anyio.to_thread
-
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.replica_store import MarkedReplicaStore, ReplicaStore
 from calliope.stores.versioned import replica_of
 from replication.restarts.log_count import warn_of_new_log
@@ -22,7 +21,7 @@ async def begin_log(store: ReplicaStore, mark: Mark, fresh_log_id: str) -> str:
     if not isinstance(store, MarkedReplicaStore):
         return fresh_log_id
     log_id = store.log_id
-    is_reached = await anyio.to_thread.run_sync(mark.take, log_id, store.vector[log_id])
+    is_reached = await run_in_thread(mark.take, log_id, store.vector[log_id])
     if not is_reached or replica_of(log_id) != replica_of(fresh_log_id):
         log_id = fresh_log_id
         warn_of_new_log(replica_of(log_id), store.vector)

@@ -13,6 +13,7 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 from aiohttp.tracing import Trace
 
+from calliope.runtime.threads import run_in_thread
 from replication.addresses import joined
 from replication.complaints import printable
 from replication.transports.proxies import Proxy
@@ -153,7 +154,7 @@ def _why_not_authenticated(proxy: Proxy, head: bytes) -> str:
 
 
 async def _authorities_of_the_system() -> ssl.SSLContext:
-    return await asyncio.to_thread(_default_context)  # the first call reads all certificates from disk
+    return await run_in_thread(_default_context)  # the first call reads all certificates from disk
 
 
 _default_context = cache(ssl.create_default_context)

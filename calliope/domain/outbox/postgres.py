@@ -8,9 +8,10 @@ from itertools import count
 from typing import Any, NamedTuple
 
 import anyio
-from anyio import CapacityLimiter, to_thread
+from anyio import CapacityLimiter
 
 from calliope.runtime.needs_asyncio import check_asyncio
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.postgres.client.drivers import Route, end_connection
 from calliope.stores.postgres.client.lent import connect_like, connect_like_async, driver_of, is_instance
 from calliope.stores.postgres.client.loans import Loan, cancelled_once, joined, loan_of, may_be_reused
@@ -61,7 +62,7 @@ class BlockingConnection:
             self._close_unless_in_use()
 
     async def _in_thread(self, call: Callable[[], Any]) -> Any:
-        return await to_thread.run_sync(self._use, call, abandon_on_cancel=True, limiter=self._thread)
+        return await run_in_thread(self._use, call, abandon_on_cancel=True, limiter=self._thread)
 
     def _use(self, call: Callable[[], Any]) -> Any:
         try:

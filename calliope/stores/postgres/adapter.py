@@ -2,9 +2,9 @@
 
 from collections.abc import Awaitable, Callable
 
-import anyio.to_thread
 import psycopg
 
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import translated
 from calliope.stores.postgres.frozen import FrozenPostgres
@@ -33,7 +33,7 @@ def frozen(url: str, journal_id: str) -> FrozenPostgres:
 
 async def exists(url: str) -> bool:
     """Call `is_there` in a worker thread."""
-    return await anyio.to_thread.run_sync(is_there, url)
+    return await run_in_thread(is_there, url)
 
 
 def is_there(url: str) -> bool:

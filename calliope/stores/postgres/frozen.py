@@ -8,8 +8,8 @@ from typing import TypeVar
 
 import anyio
 import psycopg
-from anyio import to_thread
 
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import translated
 from calliope.stores.postgres.reading.reader import PostgresReader
@@ -36,7 +36,7 @@ class FrozenPostgres(ReaderBacked[PostgresReader]):
 
     async def freeze(self) -> None:
         """Hold the present moment, in place of an earlier one."""
-        self._reader = self._reader or PostgresReader(await to_thread.run_sync(self._address.connect))
+        self._reader = self._reader or PostgresReader(await run_in_thread(self._address.connect))
         self.tail = Tail(await self._read(_begun))
 
     async def aclose(self) -> None:
@@ -48,7 +48,7 @@ class FrozenPostgres(ReaderBacked[PostgresReader]):
         assert self._reader is not None
         async with self._lock:
             try:
-                return await to_thread.run_sync(read, self._reader)
+                return await run_in_thread(read, self._reader)
             except psycopg.Error as error:
                 raise translated(error, self._address.shown) from error
 

@@ -5,8 +5,7 @@ import os
 import re
 from pathlib import Path
 
-import anyio
-
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 
@@ -54,7 +53,7 @@ async def note_folder(store: ReplicaStore, facts: dict[str, bytes], folder: Path
     if folder is not None:
         if noted != bytes(folder):
             await store.remember(FOLDER_FACT, bytes(folder))
-    elif noted is not None and not await anyio.Path(os.fsdecode(noted)).exists():
+    elif noted is not None and not await run_in_thread(os.path.exists, noted):
         await store.remember(FOLDER_FACT, None)
 
 

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import TypeVar
 
 import apsw
-from anyio import to_thread
 
 from calliope.errors import CorruptJournalError, JournalBusyError, StorageFullError
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.sqlite.connection import close_quietly
 from calliope.stores.sqlite.errors import translated
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
@@ -74,7 +74,7 @@ class FrozenFile:
 
     async def _run(self, work: Callable[[], T]) -> T:
         try:
-            return await to_thread.run_sync(work)
+            return await run_in_thread(work)
         except (apsw.Error, OSError, CorruptJournalError) as error:
             self._check_current()  # then the error may be no damage
             raise translated(error, str(self._path)) from error

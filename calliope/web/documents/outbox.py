@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 
 import anyio
-from anyio import to_thread
 
+from calliope.runtime.threads import run_in_thread
 from calliope.web.documents.encoding import Reader
 from calliope.web.documents.messages import ABSENT, Kind, Presence, encoded_presences, message
 from calliope.web.documents.pieces import pieces_for_yjs, pieces_in_order
@@ -85,11 +85,11 @@ class Outbox:
 
     async def _send_large(self, kind: Kind, update: bytes) -> None:
         if is_yjs := await self._echoes(ECHO_SECONDS if self._is_browser else FIRST_ECHO_SECONDS):
-            pieces = await to_thread.run_sync(pieces_for_yjs, update)
+            pieces = await run_in_thread(pieces_for_yjs, update)
         elif self._is_browser:  # an editor must not see half a document
             pieces = [update]
         else:
-            pieces = await to_thread.run_sync(pieces_in_order, update)
+            pieces = await run_in_thread(pieces_in_order, update)
         for count, piece in enumerate(pieces, 1):
             await self._send(message(kind if count == len(pieces) else Kind.UPDATE, piece))
             if is_yjs:

@@ -12,8 +12,7 @@ from functools import wraps
 from itertools import pairwise
 from typing import Any, ParamSpec, TypeVar
 
-from anyio import to_thread
-
+from calliope.runtime.threads import run_in_thread
 from calliope.web.documents.encoding import Reader, block, clocks_in, encoded_vector, number
 from calliope.web.documents.errors import DamagedError
 from calliope.web.documents.outlines import outlined
@@ -39,7 +38,7 @@ _ESCAPE = re.compile(rb"\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.", re.IGNOREC
 
 async def computed(updates: Sequence[bytes], function: Callable[[], T]) -> T:
     """Return the result of a function that reads some updates. It runs in a thread if they are large."""
-    return await to_thread.run_sync(function) if sum(map(len, updates)) >= _THREAD_BYTES_MIN else function()
+    return await run_in_thread(function) if sum(map(len, updates)) >= _THREAD_BYTES_MIN else function()
 
 
 def is_panic(error: BaseException) -> bool:

@@ -6,8 +6,7 @@ A state of a million elements takes a tenth of a second to encode and a second t
 from collections.abc import Callable
 from typing import TypeVar
 
-import anyio.to_thread
-
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.replica_store import StoredState
 from replication.keys.states.key_state import KeyState
 
@@ -22,7 +21,7 @@ async def encoded(state: KeyState) -> StoredState:
     if state.byte_count < LARGE_BYTES:
         return state.store()
     copied, byte_count = state.copy(), state.byte_count
-    stored = await anyio.to_thread.run_sync(copied.store)
+    stored = await run_in_thread(copied.store)
     state.byte_count += copied.byte_count - byte_count
     return stored
 
@@ -51,4 +50,4 @@ async def merged(state: KeyState, other: KeyState) -> StoredState:
 
 
 async def _run(byte_count: int, function: Callable[[], T]) -> T:
-    return function() if byte_count < LARGE_BYTES else await anyio.to_thread.run_sync(function)
+    return function() if byte_count < LARGE_BYTES else await run_in_thread(function)

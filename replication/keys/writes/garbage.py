@@ -9,8 +9,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping
 
-import anyio.to_thread
-
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.versioned import replica_of
 from crdts import Crdt, VersionVector
 from replication.keys.states.key_state import KeyState
@@ -34,7 +33,7 @@ async def worth_tidying(
     for name, version in held.items():
         value = state.typed(name).shown
         if is_large:
-            chosen = await anyio.to_thread.run_sync(version_to_tidy, value.copy(), version, garbage_bytes)
+            chosen = await run_in_thread(version_to_tidy, value.copy(), version, garbage_bytes)
         else:
             chosen = version_to_tidy(value, version, garbage_bytes)
         if chosen is not None:

@@ -7,10 +7,9 @@ The sweep begins late, goes slowly, and leaves the cache alone.
 
 import logging
 
-import anyio.to_thread
-
 from calliope.errors import JournalClosedError, JournalError
 from calliope.flow.clock import Clock
+from calliope.runtime.threads import run_in_thread
 from crdts import Crdt, MalformedOperationError
 from replication.errors import MalformedStateError
 from replication.keys.key_space import KeySpace
@@ -87,7 +86,7 @@ class Sweeping:
             _log.debug("key %r was not tidied: %s", key, error)
             return 0
         is_shared = self._keys.cache.peek(key) is state  # then other tasks change it
-        if is_shared or state.byte_count < ROUND_BYTES or not await anyio.to_thread.run_sync(lambda: state.is_tidy):
+        if is_shared or state.byte_count < ROUND_BYTES or not await run_in_thread(lambda: state.is_tidy):
             self._tidying.note(state)
         return state.byte_count
 

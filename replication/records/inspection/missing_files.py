@@ -3,9 +3,8 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from anyio import to_thread
-
 from calliope.journal import Journal
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.replica.record_files import files_in
 from calliope.stores.replica_store import ReplicaStore, StoredState
 from replication.engine.files.file import find_ids
@@ -41,5 +40,5 @@ async def count_missing_files(journal: Journal, folders: Sequence[Path]) -> int:
             if found.value is not None:
                 used.update(references_in(found.value.to_bytes()).used)
     for folder in folders:  # after the records, because a running node stores a file before its record
-        used.difference_update(file.name for file in await to_thread.run_sync(files_in, folder))
+        used.difference_update(file.name for file in await run_in_thread(files_in, folder))
     return len(used)

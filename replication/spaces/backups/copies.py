@@ -10,10 +10,9 @@ import time
 from glob import escape
 from pathlib import Path
 
-from anyio import to_thread
-
 from calliope.errors import CalliopeError
 from calliope.personal.forgetting import Erasure, Erasures
+from calliope.runtime.threads import run_in_thread
 from replication.spaces.backups.manifest import backups_in
 from replication.spaces.registry import Registry
 from replication.spaces.tables import MOVED, SpaceRow
@@ -31,7 +30,7 @@ async def note_copy(registry: Registry, space_id: str, folder: Path) -> None:
         connection.execute("INSERT OR IGNORE INTO copies VALUES (?, ?, ?)", (space_id, bytes(folder), time.time()))
 
     listed = await registry.tables.rows("SELECT path FROM copies")
-    gone = await to_thread.run_sync(lambda: [row for row in listed if not os.path.exists(row[0])])
+    gone = await run_in_thread(lambda: [row for row in listed if not os.path.exists(row[0])])
     await registry.tables.transaction(note)
 
 
@@ -39,7 +38,7 @@ async def warn_of_moved(registry: Registry) -> None:
     """Warn of the keys of spaces that have moved away. This hub does not hear of their erasures."""
     query = "SELECT name, id FROM spaces JOIN details ON space = id WHERE pause = ? AND NOT is_deleted ORDER BY name"
     moved, keys = await registry.tables.rows(query, MOVED), registry.folder.keys
-    if names := await to_thread.run_sync(lambda: [name for name, id_ in moved if keys(id_).exists()]):
+    if names := await run_in_thread(lambda: [name for name, id_ in moved if keys(id_).exists()]):
         _log.warning(
             "this hub keeps the keys of spaces that have moved, where no erasure reaches them: %.2000s. When their new"
             " hub has a backup, run `calliope hub delete-space` here",
@@ -74,7 +73,7 @@ class Copies:
         listed = [
             Path(os.fsdecode(path)) for (path,) in await self._tables.rows(query, space_id, ALL_SPACES, erased_at)
         ]
-        if found := await to_thread.run_sync(self._existing, listed):
+        if found := await run_in_thread(self._existing, listed):
             _log.warning(
                 "an erasure in the space %s does not reach these copies of its keys or views: %s. Make a new backup,"
                 " then delete them, and each copy that you made of them",

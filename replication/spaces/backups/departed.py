@@ -6,9 +6,8 @@ A device that has left may have been wiped. If no other device had received its 
 import logging
 from typing import cast
 
-from anyio import Path as AsyncPath
-
 from calliope.journal import Journal
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.replica_store import ReplicaStore
 from crdts import VersionVector
 from replication.spaces.registry import Registry
@@ -22,7 +21,7 @@ async def warn_of_departed(registry: Registry, space_id: str, name: str) -> None
     query = "SELECT * FROM devices WHERE space = ? AND fence IS NOT NULL ORDER BY name"
     gone = [DeviceRow(*values) for values in await registry.tables.rows(query, space_id)]
     file, held = registry.folder.journal(space_id), VersionVector()
-    if gone and await AsyncPath(file).exists():
+    if gone and await run_in_thread(file.exists):
         async with Journal.open(file, read_only=True) as journal:
             held = cast(ReplicaStore, journal.store).vector
     if names := [device.name for device in gone if not held.descends(device.counted)]:

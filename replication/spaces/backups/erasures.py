@@ -12,14 +12,12 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import cast
 
-from anyio import Path as AsyncPath
-from anyio import to_thread
-
 from calliope.copying.manifest import JOURNAL
 from calliope.errors import CalliopeError
 from calliope.journal import Journal
 from calliope.personal.forgetting import KeysDestroyed
 from calliope.personal.key_file import KeyFile
+from calliope.runtime.threads import run_in_thread
 from calliope.shared_keys.events import PeopleForgotten
 from calliope.shared_keys.forgotten import Forgotten
 from calliope.shared_keys.stream import KeyStream
@@ -33,17 +31,17 @@ _log = logging.getLogger("calliope.hub")
 async def keep_erasures(hub: Folder, space_id: str, name: str) -> None:
     """Copy the notices that the journal of a paused space lacks. Warn of erasures that only its keys show."""
     file, placed, replaced = hub.journal(space_id), _Known(), _Known()
-    if await AsyncPath(file).exists():
+    if await run_in_thread(file.exists):
         await placed.read(file)
-    for earlier in await to_thread.run_sync(lambda: sorted(hub.replaced(space_id).glob(f"*/space/{JOURNAL}"))):
+    for earlier in await run_in_thread(lambda: sorted(hub.replaced(space_id).glob(f"*/space/{JOURNAL}"))):
         with suppress(CalliopeError):  # damage is the usual reason for a restore
             await replaced.read(earlier)
     if lost := [notice for notice in replaced.notices.values() if notice.id not in placed.notices]:
-        await to_thread.run_sync(hub.make_room, file)
+        await run_in_thread(hub.make_room, file)
         async with Journal.open(file) as journal:
             for notice in lost:  # one can name a thousand people
                 await _stream_of(journal).write([notice], HUB_ID)
-    if await to_thread.run_sync(_destroyed, hub.keys(space_id)) - placed.key_ids - replaced.key_ids:
+    if await run_in_thread(_destroyed, hub.keys(space_id)) - placed.key_ids - replaced.key_ids:
         _log.warning(
             "the restored journal of %s lacks erasures, so devices that have not heard of them keep these people:"
             " forget again each person forgotten since the backup",

@@ -16,7 +16,7 @@ from functools import cache, partial
 from typing import Any
 from weakref import WeakSet, WeakValueDictionary
 
-from anyio import CapacityLimiter, to_thread
+from anyio import CapacityLimiter
 from sqlalchemy import AsyncAdaptedQueuePool, Connection, Engine, create_engine, event
 from sqlalchemy.exc import MissingGreenlet
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
@@ -25,6 +25,7 @@ from sqlalchemy.util import await_only
 
 from calliope.domain.views.engines.engine import options_of
 from calliope.domain.views.engines.together import allow_sending_together
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.postgres.client.drivers import Route
 from calliope.stores.postgres.client.lent import connect_like, driver_of, give_back, is_of_django
 from calliope.stores.postgres.client.loans import ACTIVE, is_from_psycopg_pool, joined, loan_of, may_be_reused
@@ -167,7 +168,7 @@ async def _connected(connect: Callable[[], Any]) -> Any:
             give_back(connection)
 
     try:
-        await to_thread.run_sync(hand_over, abandon_on_cancel=True, limiter=CapacityLimiter(1))
+        await run_in_thread(hand_over, abandon_on_cancel=True, limiter=CapacityLimiter(1))
     except BaseException:
         if not handover.cancel():
             _terminate_soon(handover.result())
@@ -205,7 +206,7 @@ def _in_thread(function: Callable[..., Any], *arguments: Any, **named: Any) -> A
 async def _in_turn(connection: object, call: Callable[[], Any]) -> Any:
     async with _turns.setdefault(id(connection), asyncio.Lock()):
         # With a shared limit, statements that wait for a lock could take all threads from the transaction that has it.
-        return await to_thread.run_sync(call, abandon_on_cancel=True, limiter=CapacityLimiter(1))
+        return await run_in_thread(call, abandon_on_cancel=True, limiter=CapacityLimiter(1))
 
 
 def _close(connection: Any) -> None:

@@ -17,9 +17,10 @@ from importlib import import_module
 from typing import Any, TypeVar
 
 import anyio
-from anyio import CapacityLimiter, to_thread
+from anyio import CapacityLimiter
 
 from calliope.runtime.background_tasks import detached
+from calliope.runtime.threads import run_in_thread
 from calliope.stores.postgres.client.drivers import VERSIONS_MIN, end_connection
 from calliope.stores.postgres.client.takeover import is_of_asyncpg
 
@@ -208,7 +209,7 @@ async def settle(driver: Any, settings: Settings) -> bool:
 async def joined(ending: threading.Thread) -> None:
     """Wait for the thread of `Loan.end_soon`, but not for a server that hangs."""
     with anyio.CancelScope(shield=True):
-        await to_thread.run_sync(ending.join, RETURN_SECONDS, limiter=CapacityLimiter(1))
+        await run_in_thread(ending.join, RETURN_SECONDS, limiter=CapacityLimiter(1))
 
 
 async def completed(work: Callable[[], Coroutine[Any, Any, None]]) -> None:

@@ -56,7 +56,7 @@ async def test_a_sweep_is_slow_happens_once_and_skips_types_that_are_always_tidy
 
 
 async def test_a_large_key_is_examined_in_a_thread(monkeypatch):
-    async def run_here(function):
+    async def run_here(function, **_options):
         calls.append(function)
         return function()
 

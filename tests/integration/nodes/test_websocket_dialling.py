@@ -69,6 +69,20 @@ async def test_a_redirect_is_not_followed() -> None:
         assert berlin.connections == []
 
 
+async def test_the_cookie_of_a_load_balancer_is_not_sent_back() -> None:
+    requests: list[bytes] = []
+
+    def with_cookie(request: bytes) -> bytes:
+        requests.append(request.lower())
+        return upgraded(request)[:-2] + b"Set-Cookie: affinity=1; Path=/\r\n\r\n\x81\x02hi"
+
+    async with answering(with_cookie) as address, dialling() as paris, within(SECONDS):
+        for _ in range(2):
+            with pytest.raises(ConnectionLostError):  # by name, because aiohttp keeps no cookies of an IP address
+                await paris.connect(address.replace("127.0.0.1", "localhost"))
+    assert [b"cookie" in request for request in requests] == [False, False]
+
+
 @asynccontextmanager
 async def answering(answer: Callable[[bytes], bytes]) -> AsyncIterator[str]:
     """Return the address of a server that sends a fixed answer to the request of each connection, and then waits."""

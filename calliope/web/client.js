@@ -35,6 +35,9 @@ const PAUSE_MAX_MS = 5_000;
 /** The status of a `RequestError` if no answer has arrived. */
 const NO_ANSWER = 0;
 
+/** The `observed` of a value whose version is unreadable. With `undefined`, a change would silently lack it. */
+const HIDDEN_VERSION = "hidden";
+
 const JSON_TYPE = "application/json";
 const FEED_TYPE = "text/event-stream";
 
@@ -101,7 +104,7 @@ class Client {
     const url = this.#server.url("key", { ...options, name: key });
     try {
       const { content, version } = await repeated(() => this.#server.ask(url, undefined, signal), this.#server, signal);
-      return { ...content, observed: version };
+      return { ...content, observed: version || HIDDEN_VERSION };
     } catch (error) {
       // A wrong URL gets 404 too, and must not look like a missing key.
       if (hasStatus(error, 404) && error.message.startsWith("there is no key")) return null;
@@ -116,6 +119,12 @@ class Client {
    * @returns {Promise<{ key: string, type: string, version: string }>}
    */
   async change(key, { signal, request_id = randomId(), ...operation }) {
+    if (operation.observed === HIDDEN_VERSION) {
+      throw new Error(
+        "the answer to get had no readable version, so this change could replace a concurrent one; nothing was sent." +
+          " Let your proxy pass the header Calliope-Observed, and list it in Access-Control-Expose-Headers",
+      );
+    }
     const url = this.#server.url("key", { name: key });
     return this.#write(url, { offsets: "utf-16", request_id, ...operation }, signal, !this.#isSingleNode);
   }
@@ -535,7 +544,7 @@ class Server {
   }
 
   /**
-   * Send a GET, or a POST with a body. Return the content of the answer, and the version in its `ETag`.
+   * Send a GET, or a POST with a body. Return the content of the answer, and the version in its headers.
    * @param {URL} url
    * @param {Record<string, unknown> | undefined} body
    * @param {AbortSignal} [signal]
@@ -549,7 +558,9 @@ class Server {
       const response = body
         ? await this.#send(url, JSON_TYPE, { "Content-Type": JSON_TYPE }, link, post)
         : await this.#send(url, JSON_TYPE, {}, link);
-      const version = response.headers.get("ETag")?.replace(/^W\/|"/g, ""); // a proxy that compresses adds W/
+      // A proxy that compresses removes the ETag, or adds W/ or an ending. Older nodes send only the ETag.
+      const tag = response.headers.get("Calliope-Observed") ?? response.headers.get("ETag");
+      const version = tag?.match(/[0-9a-f]+/)?.[0];
       return { content: parseJson(await textOf(response, link)), version };
     } finally {
       link.close();

@@ -1,7 +1,7 @@
 """The header `If-Match` (RFC 9110, section 13.1.1): a request is carried out only if its target has a certain version.
 
-A weak tag, `W/"…"`, counts as the tag itself, although the RFC asks for a strong comparison: a proxy that compresses
-answers adds the `W/`, and the tag still names exactly one version.
+A proxy that compresses an answer changes its tag: nginx adds `W/`, and Caddy and Apache append an ending such as
+`-gzip`. The changed tag still names exactly one version. So it counts, although the RFC asks for a strong comparison.
 """
 
 import re
@@ -44,7 +44,12 @@ def if_match_in(request: web.Request) -> IfMatch | None:
     if lines is None:
         return None
     text = ",".join(lines)
-    return IfMatch(text.strip() == "*", frozenset(_TAG.findall(text)))
+    return IfMatch(text.strip() == "*", frozenset(map(version_in, _TAG.findall(text))))
+
+
+def version_in(tag: str) -> str:
+    """Return the version in a tag, without quotation marks and without what proxies have added."""
+    return re.split("[-:;]", tag.removeprefix("W/").strip('"'))[0]  # a version has only hexadecimal digits
 
 
 def refuse_unchecked_conditions(request: web.Request, checked: Collection[str]) -> None:

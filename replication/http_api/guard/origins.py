@@ -77,5 +77,5 @@ def headers_for(request: web.Request) -> dict[str, str]:
     if is_listed(request):
         headers["Access-Control-Allow-Origin"] = request.headers["Origin"]
         headers["Access-Control-Allow-Credentials"] = "true"
-        headers["Access-Control-Expose-Headers"] = "ETag, Allow, WWW-Authenticate"
+        headers["Access-Control-Expose-Headers"] = "ETag, Calliope-Observed, Allow, WWW-Authenticate"
     return headers

@@ -1,6 +1,7 @@
 """Lets a change over HTTP act on the value that its client saw.
 
-`GET /keys/{key}` names the version of the value in its `ETag` header. A client can send it back in two ways:
+`GET /keys/{key}` names the version of the value in its `ETag` header, and again in `Calliope-Observed`, because some
+proxies remove the `ETag` when they compress. A client can send the version back in two ways:
 
     "observed": "…" in the body    the change is made to that value and merged: an index follows its item
     If-Match: "…"                  the change is made only if the key still has that value; otherwise the status is 412

@@ -27,6 +27,14 @@ async function lostAnswer(target, init) {
   throw new TypeError("fetch failed");
 }
 
+/** Pass on an answer after a function has changed its headers, as a proxy does. */
+const withHeaders = (change) => async (target, init) => {
+  const response = await realFetch(target, init);
+  const headers = new Headers(response.headers);
+  change(headers);
+  return new Response(response.body, { status: response.status, headers });
+};
+
 /** Pass on an answer byte by byte up to the end of a text. Then call `end` with the controller of the stream. */
 const cutAfter = (text, end) => async (target, init) => {
   const response = await realFetch(target, init);
@@ -84,6 +92,24 @@ async function requestsOf(call) {
 
 const STORIES = {
   node() {
+    test("a proxy that changes or removes the version hides no concurrent edit", async () => {
+      const edit = (text, observed) =>
+        node.change("title", { type: "MVRegister", method: "assign", arguments: [text], observed });
+      const readThrough = (change) => (faults.push(withHeaders(change)), node.get("title"));
+      await edit("draft");
+      const withoutTag = await readThrough((headers) => headers.delete("ETag"));
+      const onlyChangedTag = await readThrough((headers) => {
+        headers.delete("Calliope-Observed");
+        headers.set("ETag", `W/${headers.get("ETag").slice(0, -1)}-gzip"`);
+      });
+      const withNeither = await readThrough((headers) => (headers.delete("ETag"), headers.delete("Calliope-Observed")));
+      assert.equal(onlyChangedTag.observed, withoutTag.observed);
+      await edit("first", onlyChangedTag.observed);
+      await edit("second", withoutTag.observed);
+      await assert.rejects(edit("third", withNeither.observed), /nothing was sent.*Calliope-Observed/);
+      assert.deepEqual((await node.get("title")).value.sort(), ["first", "second"]);
+    });
+
     test("a change and an event count once after lost answers, a 502 and a silent link", async () => {
       const operation = { ...SALE, arguments: [5] };
       faults.push(badGateway, lostAnswer, silenceUntilNoticed, lostAnswer);

@@ -22,6 +22,20 @@ async def status(api, method, path, /, *conditions, header="If-Match", **body):
         return response.status
 
 
+@pytest.mark.parametrize("form", ['W/"{}"', '"{}-gzip"', '"{}-zstd"', 'W/"{}-br-gzip"', '"{};gzip"', '"{}:dtagent1"'])
+async def test_a_tag_that_a_proxy_has_changed_names_its_version(form):
+    async with api() as berlin:
+        await berlin.do("k", "RGA", "append", "bread")
+        tag = form.format((await etag(berlin)).strip('"'))
+        insertion = {"type": "RGA", "method": "insert", "arguments": [0, "milk"]}
+        assert await status(berlin, "POST", "/keys/k", f'"other-gzip", {tag}', **insertion) == 200
+        assert await status(berlin, "POST", "/keys/k", tag, **insertion) == 412
+        await berlin.do("k", "RGA", "delete", 0, observed=tag)
+        assert await berlin.value("k") == ["milk"]
+        assert await status(berlin, "DELETE", "/keys/k", tag) == 412
+        assert await status(berlin, "DELETE", "/keys/k", form.format((await etag(berlin)).strip('"'))) == 200
+
+
 async def test_if_match_counts_beside_observed():
     async with api() as berlin:
         await berlin.do("k", "RGA", "append", "bread")

@@ -320,7 +320,7 @@ async def test_a_listed_origin_passes_the_preflight_and_reads_answers_feeds_and_
         for path, caller in (("/key?name=shop/a", "reader"), ("/feed", "reader"), ("/keys", "nobody")):
             async with berlin.client.get(path, headers={"Origin": APP, **bearer(caller)}) as response:
                 assert response.headers["Access-Control-Allow-Origin"] == APP
-                assert "ETag" in response.headers["Access-Control-Expose-Headers"]
+                assert "ETag, Calliope-Observed" in response.headers["Access-Control-Expose-Headers"]
                 assert (response.headers["Vary"], response.headers["Cache-Control"]) == ("Origin", "no-store")
 
 

@@ -22,9 +22,9 @@ LEFT_OUT = {
     "calliope.domain.InMemory": f"{TARGET} rebuilding switch",
     "calliope.domain.AtLeastOnce": f"{TARGET} batch for_another_run has_missed_replay note_missed_replay queued",
     "calliope.domain.SqlView": (
-        f"{TARGET} build check_tables claim columns scratch snapshot"
+        f"{TARGET} claim columns scratch snapshot"
         " erase_deleted has_place is_replaced locate offset_and_lineage place purge"
-        " rebuilding renew_build switch switch_after view_id"
+        " rebuilding switch switch_after view_id"
     ),
     "replication.http_api.Tokens": "admit find freeze has watched",
 }

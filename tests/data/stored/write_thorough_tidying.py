@@ -11,9 +11,9 @@ SAMPLE = Path(__file__).with_name("thorough-tidying-1.json")
 def changed_crdts():
     """Yield each CRDT with all of its operations."""
     note = Text("berlin")
-    yield note, [note.insert(0, "buy old tea"), note.delete(4, 4), note.tidy(thorough=True)]
+    yield note, [note.insert(0, "buy old tea"), note.delete(4, 4), note.tidy()]
     stock = BoundedCounter("berlin")
-    yield stock, [*(stock.increment(2) for _ in range(17)), stock.decrement(1), stock.tidy(thorough=True)]
+    yield stock, [*(stock.increment(2) for _ in range(17)), stock.decrement(1), stock.tidy()]
 
 
 if __name__ == "__main__":

@@ -359,7 +359,7 @@ from replication.commands.application import application
 ran = {line: CliRunner().invoke(application, line.split(), catch_exceptions=False) for line in json.load(sys.stdin)}
 print(json.dumps({line: [result.exit_code, result.stderr] for line, result in ran.items()}))
 """
-EXTRAS = "attrs chardet cronsim dateutil nats openpyxl psycopg pycrdt pydantic sqlalchemy trio"
+EXTRAS = "attrs cronsim dateutil nats openpyxl psycopg pycrdt pydantic sqlalchemy trio"
 
 
 def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_needs(folder):

@@ -11,7 +11,7 @@ Only a fresh reading is logged, because the monotonic clock stands still while a
 import logging
 from collections.abc import Callable
 
-from calliope.streams.event_stream import MicrosecondClock
+from calliope.runtime.instants import MicrosecondClock
 from crdts.registers import CLOCKS_APART_SECONDS
 from replication.complaints import printable
 

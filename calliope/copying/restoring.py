@@ -28,6 +28,7 @@ from calliope.copying.manifest import (
 from calliope.copying.place import NOTE_ID
 from calliope.copying.record_files import add_files
 from calliope.retention.reader import WholeReader
+from calliope.runtime.instants import system_clock
 from calliope.runtime.shown_url import without_password
 from calliope.runtime.threads import run_in_thread
 from calliope.stores.files import sync_folder
@@ -38,7 +39,6 @@ from calliope.stores.replica.record_files import FOLDER_FACT, beside, noted_fold
 from calliope.stores.restoring import UNFINISHED_ID, RestorableStore, note_restore
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
-from calliope.streams.event_stream import system_clock
 
 Url = str | os.PathLike[str]
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 from calliope.errors import JournalError
 from calliope.personal.forgetting import Erasures, KeysDestroyed
 from calliope.personal.keyring import Keyring
+from calliope.runtime.instants import MicrosecondClock
 from calliope.runtime.threads import run_in_thread
 from calliope.shared_keys.forgotten import Forgotten
 from calliope.shared_keys.keyless import KeylessPeople
@@ -16,7 +17,7 @@ from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import note_place
 from calliope.streams.codecs import Codecs
-from calliope.streams.event_stream import EventStream, MicrosecondClock
+from calliope.streams.event_stream import EventStream
 
 
 async def open_keys(

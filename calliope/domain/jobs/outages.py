@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from calliope.domain.reacting.outages import Outages, is_journal_away
 from calliope.flow.clock import Clock, check_clock
-from calliope.streams.event_stream import MicrosecondClock
+from calliope.runtime.instants import MicrosecondClock
 
 
 class JournalOutages(Outages):

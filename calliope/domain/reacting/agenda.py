@@ -18,7 +18,7 @@ import anyio
 
 from calliope.flow.clock import Clock, check_clock
 from calliope.flow.running.pump import Signal
-from calliope.streams.event_stream import MicrosecondClock
+from calliope.runtime.instants import MicrosecondClock
 
 K = TypeVar("K", bound=Hashable)
 

@@ -20,7 +20,7 @@ from typing import Any
 from zlib import crc32
 
 from calliope.flow.clock import Clock
-from calliope.streams.event_stream import MicrosecondClock
+from calliope.runtime.instants import MicrosecondClock
 from crdts import LWWMap
 from replication.errors import RequestIdError, TooManyRequestsError
 from replication.keys.names import REQUESTS

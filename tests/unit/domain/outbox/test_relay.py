@@ -11,7 +11,7 @@ from calliope.copying import back_up, restore
 from calliope.domain import OutboxError
 from calliope.domain.outbox import table
 from calliope.domain.reacting import leader_election, silence
-from calliope.streams.event_stream import system_clock
+from calliope.runtime.instants import system_clock
 from tests.helpers.outboxes import Placed, Registered, Shop, numbers
 from tests.helpers.samples import for_each_sample
 from tests.helpers.waiting import until

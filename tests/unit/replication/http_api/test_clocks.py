@@ -2,7 +2,7 @@
 
 import pytest
 
-from calliope.streams.event_stream import system_clock
+from calliope.runtime.instants import system_clock
 from replication.commands.status import _member_cells
 from tests.unit.replication.http_api.http_nodes import two_apis
 from tests.unit.replication.http_api.responses import samples

@@ -1,6 +1,5 @@
 """Open a listening socket, or raise a `ListenError` with the reason."""
 
-import asyncio
 import socket
 from typing import Any
 
@@ -8,6 +7,7 @@ from calliope.runtime.forks import keep_from_children
 from calliope.runtime.needs_asyncio import check_asyncio
 from replication.addresses import joined
 from replication.errors import ListenError
+from replication.transports.lookups import addresses_of
 
 _OWN_ADDRESS: int = getattr(socket, "SO_EXCLUSIVEADDRUSE", socket.SO_REUSEADDR)
 """Lets a node listen again right after it was stopped, and keeps other processes from listening at the same address.
@@ -49,6 +49,4 @@ async def resolved(host: str, port: int) -> tuple[socket.AddressFamily, tuple[An
     Raises:
         OSError: the name has no address.
     """
-    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    family, _, _, _, place = min(found, key=lambda one: one[0] != socket.AF_INET)
-    return family, place
+    return min(await addresses_of(host, port), key=lambda one: one[0] != socket.AF_INET)

@@ -7,7 +7,8 @@ And it checks an https:// proxy with the peer's TLS context, which usually trust
 import asyncio
 import re
 import ssl
-from functools import cache
+from contextlib import suppress
+from functools import cache, partial
 
 import aiohttp
 from aiohttp.client_proto import ResponseHandler
@@ -16,6 +17,7 @@ from aiohttp.tracing import Trace
 from calliope.runtime.threads import run_in_thread
 from replication.addresses import joined
 from replication.complaints import printable
+from replication.transports.lookups import addresses_of, host_of
 from replication.transports.proxies import Proxy
 
 ANSWER_BYTES_MAX = 64 * 1024
@@ -105,13 +107,22 @@ class _Answer(asyncio.Protocol):
             self.head.set_result(b"")
 
 
+async def _connected(proxy: Proxy, context: ssl.SSLContext | None) -> tuple[asyncio.Transport, _Answer]:
+    """Connect to the first address of a proxy that accepts it."""
+    name = proxy.host if context else None
+    connect = partial(asyncio.get_running_loop().create_connection, _Answer, ssl=context, server_hostname=name)
+    *hosts, last = [host_of(place) for _, place in await addresses_of(proxy.host, proxy.port)]
+    for host in hosts:
+        with suppress(OSError):
+            return await connect(host, proxy.port)
+    return await connect(last, proxy.port)
+
+
 async def _tunnel(proxy: Proxy, target: str) -> asyncio.Transport:
     """Return a connection that a proxy passes on to "host:port"."""
     context = await _authorities_of_the_system() if proxy.uses_tls else None
     try:
-        tunnel, answer = await asyncio.get_running_loop().create_connection(
-            _Answer, proxy.host, proxy.port, ssl=context
-        )
+        tunnel, answer = await _connected(proxy, context)
     except ssl.SSLError as error:
         reason = f"fails the TLS handshake: {error}. Most proxies are reached at http://, also in HTTPS_PROXY"
         raise ProxyError(proxy, reason, needs_a_person=True) from None

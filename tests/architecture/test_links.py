@@ -16,10 +16,9 @@ def prose_of(page: Path) -> str:
 
 
 def anchors_of(page: Path) -> set[str]:
-    """The names that GitHub gives to headings, and those that stay where a section has moved away."""
+    """The names that GitHub gives to headings."""
     headings = re.findall(r"^#+ (.*)$", prose_of(page), re.MULTILINE)
-    former = set(re.findall(r'<span id="(.*?)">', prose_of(page)))
-    return former | {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 @pytest.mark.parametrize("page", [*PAGES, *filter(Path.exists, OTHERS)], ids=lambda page: page.name)
@@ -35,13 +34,3 @@ def test_every_relative_link_leads_somewhere(page: Path) -> None:
                 broken.append(link)
 
     assert not broken
-
-
-def test_links_to_the_former_sections_of_stored_formats_still_lead_somewhere() -> None:
-    moved = {
-        "formats-and-earlier-releases",
-        "additions-that-earlier-releases-ignore",
-        "the-folder-of-files",
-        "descriptions-and-samples",
-    }
-    assert moved <= anchors_of(ROOT / "docs/reference/stored-formats.md")

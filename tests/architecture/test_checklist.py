@@ -1,4 +1,4 @@
-"""The defaults are safe, so "Before you go live" asks for few options, and users copy no needless ones."""
+"""The defaults are safe, so "Before you go live" asks for no option, and users copy no needless ones."""
 
 import re
 
@@ -7,9 +7,10 @@ from tests.architecture.imports import ROOT
 DEFAULTS = re.compile(r"\b(unique_ids=True|strict_order=True|ignore_unknown=\[\])|check_application\(.*strict=True")
 
 
-def test_only_options_of_the_deployment_or_the_client_are_listed():
+def test_the_checklist_asks_for_no_option_in_the_code():
     page = (ROOT / "docs/production/checklist.md").read_text(encoding="utf-8")
-    assert set(re.findall(r"^\|[^|]*\| \[`(\w+)", page, re.M)) == {"mark_file", "start_event"}
+    assert "mark file" in page
+    assert re.findall(r"`\w+=.*?`", page) == []
 
 
 def test_examples_and_pages_do_not_pass_what_is_the_default():

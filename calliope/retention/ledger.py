@@ -52,7 +52,6 @@ class Gap:
         kind: the kind of their streams.
         tag_kinds: the kinds of tags that each of them had; see `kind_of_tag`. Earlier releases note none.
         any_tag_kinds: a bit for each kind of tag that any of them had.
-        tag_recipe: a digest that only release 0.4.0 writes and reads.
         bases: the stored names of their base classes.
     """
 
@@ -68,7 +67,6 @@ class Gap:
     kind: StreamKind = "plain"
     tag_kinds: tuple[int, ...] = ()
     any_tag_kinds: int = -1
-    tag_recipe: str = ""
     bases: tuple[str, ...] = ()
 
     @classmethod
@@ -92,7 +90,6 @@ class Gap:
             highest_id=max(self.highest_id, other.highest_id),
             tag_kinds=tuple([kind for kind in self.tag_kinds if kind in other.tag_kinds]),
             any_tag_kinds=self.any_tag_kinds | other.any_tag_kinds,
-            tag_recipe=self.tag_recipe if self.tag_recipe == other.tag_recipe else "",
             bases=tuple(sorted({*self.bases, *other.bases})),
         )
 

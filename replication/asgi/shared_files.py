@@ -69,23 +69,14 @@ class SharedFiles:
 
     async def _ask(self, *question: object) -> Any:
         async with aclosing(Dialogue(self._socket, _QUESTION)) as dialogue:
-            return await _first_answer(dialogue, *question)
+            return await dialogue.read(*question)
 
     async def _upload(self, stream: Any) -> str:
         async with aclosing(Dialogue(self._socket, UPLOAD)) as dialogue, aclosing(blocks_of(stream)) as blocks:
-            await _first_answer(dialogue, b"")  # waits for a node before it uses up any of the stream
+            await dialogue.read(b"")  # waits for a node before it uses up any of the stream
             async for block in blocks:
                 await dialogue.ask(block)
             return str(await dialogue.ask(None))
-
-
-async def _first_answer(dialogue: Dialogue, *question: object) -> Any:
-    try:
-        return await dialogue.read(*question)
-    except KeyError:
-        if dialogue.is_connected:
-            raise
-        raise ValueError("the node's worker has a release of Calliope without files; restart all workers") from None
 
 
 def file_calls(node: Node) -> dict[str, Call]:

@@ -14,7 +14,7 @@ from replication.operation.file_upkeep import FileUpkeep
 from replication.operation.syncing import LOOK_SECONDS, Syncing
 
 NO_KEEPER = (
-    "no connected member keeps files; that needs a hub, or a node that listens, of release 0.6.0 or later. "
+    "no connected member keeps files; that needs a hub, or a node that listens. "
     "Without a SQLite journal, that node needs files=FOLDER"
 )
 

@@ -7,7 +7,7 @@ import csv
 from collections.abc import Iterator
 from typing import BinaryIO
 
-from calliope.event_log.columns import TEXT_SHOWN_MAX, Columns, LogRow
+from calliope.event_log.columns import Columns, LogRow
 from calliope.event_log.problems import EventLogError
 from calliope.event_log.reading.table import HEADER_LINES_MAX, SEPARATORS, Table, found_table
 from calliope.event_log.reading.table_rows import Tell, cells_of_column, rows_of_table
@@ -52,7 +52,7 @@ def read_csv(
         table = found_table(head, columns, separators)
     except EventLogError as error:
         raise problem or error from error
-    for finding in (*_findings(table, separators), *_misreadings(head, encoding)):
+    for finding in _findings(table, separators):
         tell(finding)
 
     def times() -> Iterator[str]:
@@ -70,20 +70,6 @@ def _findings(table: Table, separators: tuple[str, ...]) -> Iterator[str]:
         yield f"cells are separated by {table.separator!r}"
     if table.renamed:
         yield f"the column names are read as {', '.join(map(repr, table.names))}"
-
-
-def _misreadings(head: list[str], encoding: str | None) -> Iterator[str]:
-    """Yield a warning if a line is also valid UTF-8: then the stated encoding is probably wrong."""
-    for number, line in enumerate(head if encoding is not None else (), 1):
-        if not line.isascii():
-            try:
-                text = line.encode(encoding or "").decode()
-            except UnicodeError:
-                continue
-            if text != line:
-                shown = text.strip()[:TEXT_SHOWN_MAX]
-                yield f"line {number} may be in UTF-8, not in {encoding}; in UTF-8 it reads {shown!r}"
-                return
 
 
 def _numbered_cells(table: Table, lines: Iterator[str]) -> Iterator[tuple[int, list[str]]]:

@@ -5,7 +5,7 @@ Each id counts as a reference unless it is certain to be none: a missed referenc
 
 from collections import Counter
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
@@ -22,28 +22,15 @@ _decode_record = msgspec.msgpack.Decoder(
 _decode_map = msgspec.msgpack.Decoder(dict[str, dict[Any, list[msgspec.Raw]]]).decode
 
 
-class References(NamedTuple):
-    """The ids in a record.
+def references_in(state: bytes) -> tuple[str, ...]:
+    """Return the files that the stored state of a record refers to.
 
-    Attributes:
-        used: the files that it refers to.
-        removed: the ids that are only in the keys of removed dict entries. A map keeps such a key as a tombstone.
+    An id in the key of a removed dict entry is no reference: a map keeps such a key only as a tombstone.
     """
-
-    used: tuple[str, ...] = ()
-    removed: tuple[str, ...] = ()
-
-
-NO_REFERENCES = References()
-
-
-def references_in(state: bytes) -> References:
-    """Return the ids in the stored state of a record."""
     if not (found := find_ids(state)):
-        return NO_REFERENCES
-    everywhere = Counter(found)
-    used = everywhere - Counter(each for key in _removed_keys(state) for each in find_ids(key.encode()))
-    return References(tuple(map(bytes.decode, used)), tuple(each.decode() for each in everywhere if each not in used))
+        return ()
+    used = Counter(found) - Counter(each for key in _removed_keys(state) for each in find_ids(key.encode()))
+    return tuple(map(bytes.decode, used))
 
 
 def named_by(entry: LogEntry) -> tuple[str, ...]:

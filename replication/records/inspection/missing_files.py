@@ -38,7 +38,7 @@ async def count_missing_files(journal: Journal, folders: Sequence[Path]) -> int:
         page, place = await records.page(form.PREFIX, place)
         for found in page:
             if found.value is not None:
-                used.update(references_in(found.value.to_bytes()).used)
+                used.update(references_in(found.value.to_bytes()))
     for folder in folders:  # after the records, because a running node stores a file before its record
         used.difference_update(file.name for file in await run_in_thread(files_in, folder))
     return len(used)

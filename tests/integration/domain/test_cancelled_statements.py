@@ -4,7 +4,6 @@ import asyncio
 import sqlite3
 import threading
 
-import aiosqlite
 import anyio
 import pytest
 from sqlalchemy import event
@@ -67,9 +66,7 @@ async def test_a_file_is_closed_if_opening_it_is_cancelled(tmp_path, monkeypatch
         scope.cancel()
         await connect(tmp_path / "view.db", is_writer=True)
     started = set(threading.enumerate()) - threads
-    (thread,) = [
-        each for each in started if "_connection_worker" in each.name or isinstance(each, aiosqlite.Connection)
-    ]
+    (thread,) = [each for each in started if "_connection_worker" in each.name]
     may_open.set()
     await anyio.to_thread.run_sync(thread.join)
     assert is_closed.is_set()

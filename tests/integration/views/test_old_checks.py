@@ -25,7 +25,7 @@ TABLES = (
 
 @pytest.mark.parametrize("sample", [BUILDS, TALLY, FILES])
 @pytest.mark.parametrize("shapes", ["shapes", "shapes after a rebuild by 0.3.0"])
-async def test_a_rebuild_keeps_only_the_build(shop, sample, shapes, caplog):
+async def test_a_rebuild_drops_their_markers(shop, sample, shapes, caplog):
     await shop.deploy(*TABLES)
     await shop.sql(*TALLY["table"], *FILES["witnesses"], f"UPDATE calliope_projection SET shapes = '{sample[shapes]}'")
     await shop.sell("acme", 3)
@@ -34,7 +34,7 @@ async def test_a_rebuild_keeps_only_the_build(shop, sample, shapes, caplog):
         assert await projection.verify() == []
         await projection.rebuild()
     ((stored,),) = await shop.sql("SELECT shapes FROM calliope_projection")
-    assert re.findall(r"[@#&]\w+", stored) == [*re.findall(r"@\w+", sample[shapes]), "&handled"]
+    assert re.findall(r"[@#&]\w+", stored) == ["&handled"]
     assert await shop.sql("SELECT sum(n) FROM sale") == [(6,)]
     assert not caplog.text
 

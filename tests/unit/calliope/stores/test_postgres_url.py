@@ -103,7 +103,7 @@ def test_a_url_that_names_a_driver_may_have_equals_signs_in_a_value() -> None:
 
 def test_an_old_psycopg_is_refused_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(psycopg, "__version__", "3.1.18")
-    with pytest.raises(ImportError, match=r"needs psycopg 3\.2\.4 or newer, not 3\.1\.18"):
+    with pytest.raises(ImportError, match=r"needs psycopg 3\.2\.13 or newer, not 3\.1\.18"):
         PostgresAddress.parse("postgresql:///shop")
 
 

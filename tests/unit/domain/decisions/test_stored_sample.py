@@ -36,7 +36,7 @@ async def test_the_second_sample_describes_its_removed_events(tmp_path):
     path.write_bytes(gzip.decompress(sample.read_bytes()))
     async with Journal.open(path) as journal:
         booked, at_the_door = (await ledger_of(journal.store)).gaps
-        assert (len(booked.tag_recipe), at_the_door.bases) == (16, ("sample.booked",))
+        assert at_the_door.bases == ("sample.booked",)
         assert [booked.may_have_kinds_of([tag]) for tag in ("seat:8", "hall:8")] == [True, False]
 
 

@@ -111,7 +111,7 @@ def test_two_tuples_that_replace_one_item_of_a_list_both_stay():
 def test_a_file_in_a_tuple_counts_as_used():
     file_id = id_of(1, "a" * 64)
     form.insert(fields(tuple[str, int]), record := ORMap("a"), {"part": [file_id, 1]})
-    assert references_in(record.to_bytes()).used == (file_id,)
+    assert references_in(record.to_bytes()) == (file_id,)
 
 
 @dataclass

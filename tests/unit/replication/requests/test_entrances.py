@@ -154,7 +154,7 @@ COMPANIONS: dict[str, Callable[[], dict[str, Any]]] = {
     "with a request id": lambda: {"request_id": f"request {next(_numbers)}"},
     "with a request id and a time": lambda: {"request_id": f"request {next(_numbers)}", "expires_after": 3600},
 }
-"""Other options of the same call. They choose other messages on a shared node, and a second commit over HTTP."""
+"""Other options of the same call. They choose other messages on a shared node."""
 
 
 def test_each_option_has_an_effect_that_is_tested():

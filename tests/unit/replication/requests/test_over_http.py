@@ -86,12 +86,12 @@ async def test_a_repetition_does_not_let_a_later_value_of_the_key_expire(order):
         assert (await berlin.value("n"), await times_of(berlin, "n")) == (1, {})
 
 
-@pytest.mark.slow
-async def test_a_repetition_sets_the_time_that_an_interrupted_first_attempt_did_not_set():
+async def test_a_repetition_sets_no_time():
     async with api() as berlin:
-        await berlin.post("/keys/n", **INCREMENT, request_id="r")
-        await berlin.post("/keys/n", **INCREMENT, request_id="r", expires_after=0)
-        await berlin.get("/keys/n", 404)
+        await berlin.post("/keys/n", **INCREMENT, request_id="r", expires_after=3600)
+        await berlin.node.replicator.expire("n", None)
+        await berlin.post("/keys/n", **INCREMENT, request_id="r", expires_after=3600)
+        assert await berlin.node.replicator.expiry("n") is None
 
 
 async def times_of(berlin, key):
@@ -99,10 +99,8 @@ async def times_of(berlin, key):
 
 
 @pytest.mark.parametrize("observes", [False, True])
-@pytest.mark.parametrize(("request_id", "provisional", "commits"), [(None, 30, 1), ("r", 60, 2)])
-async def test_the_first_commit_of_a_change_has_a_time_and_the_last_has_the_exact_one(
-    monkeypatch, observes, request_id, provisional, commits
-):
+@pytest.mark.parametrize("request_id", [None, "r"])
+async def test_one_commit_stores_a_change_and_its_time(monkeypatch, observes, request_id):
     async def note_time_after(changes):
         result = await append(changes)
         left.append(round((await berlin.node.replicator.expiry("n")).timestamp() - NOW))
@@ -116,5 +114,5 @@ async def test_the_first_commit_of_a_change_has_a_time_and_the_last_has_the_exac
         monkeypatch.setattr(store, "append_operations", note_time_after)
         monkeypatch.setattr(berlin.node.replicator.clocks, "_wall_clock", lambda: NOW * 1_000_000)
         await berlin.post("/keys/n", **INCREMENT, observed=etag, request_id=request_id, expires_after=30)
-        assert (left[0], left[-1], len(left)) == (provisional, 30, commits)
+        assert left == [30]
         monkeypatch.undo()

@@ -1,14 +1,9 @@
 """Numbers with a note: the type of a list's `True` or `2.0`, or the name of an enum's member.
 
-The stored forms have no field for such a note, and a replica of 0.3.0 must still read the number. So the number is
-stored as a decimal, and blanks after its digits spell the bits of the note in UTF-8: a space is 0, a tab is 1.
-`Decimal` ignores these blanks. What 0.3.0 does with each form:
+The stored forms have no field for such a note. So the number is stored as a decimal, and blanks after its digits spell
+the bits of the note in UTF-8: a space is 0, a tab is 1. `Decimal` ignores these blanks.
 
-    True, False or a whole float in a list   shows the equal `Decimal`; it would reject the plain value
-    a member that `auto()` has numbered      shows the member with that number
-
-It stores and forwards the bytes unchanged. No element of a set and no key has a note, because their bytes decide which
-of them are the same.
+No element of a set and no key has a note, because their bytes decide which of them are the same.
 """
 
 from collections.abc import Callable

@@ -1,11 +1,7 @@
 """Atomic values: lists and dicts that one cell holds as a whole, and the places at which a writer wants them.
 
-The content of such a cell is (mark, the plain value in msgpack). The mark is the `EncodedValue` "crdts.atomic". Both
-parts make release 0.8.0 store and forward the value, but refuse to read or edit it:
-
-* In a `Json`, it accepts no content that is a pair, and sets the operation or the state aside.
-* In a record, it accepts any content. But the mark has no JSON form, so the record is unreadable for a class that has
-  the field. A bare list would be read, and then split into items by the next edit of any part of the field.
+The content of such a cell is (mark, the plain value in msgpack). The mark is the `EncodedValue` "crdts.atomic". It
+tells the value from a bare list, which the next edit of any part of a record's field would split into items.
 
 As bytes, a value adds nothing to the depth of a state, and `==` tells [True] from [1].
 """

@@ -86,7 +86,7 @@ class KeyedValues:
         return None, {"held": self.held}
 
     def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:
-        self.held, self.memo = state[1]["held"], None  # a pickle has no memo, as in earlier releases
+        self.held, self.memo = state[1]["held"], None
 
     def __len__(self) -> int:
         return len(self.held)

@@ -1,7 +1,7 @@
 """`OwnIndex`: a temporary index for a worker whose classes differ from those of the node's worker.
 
 The node's index still tells which keys exist, each with a stamp that changes with its value. This worker reads the
-changed keys as `get` does. It uses only calls that release 0.5.0 answers.
+changed keys as `get` does.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence

@@ -137,7 +137,7 @@ class KeyExchange:
         owed = [key_id for key_id in self._owed_to(receiver) if for_others or keys[key_id].maker == self._replica_id]
         for some in in_portions(owed):
             if secrets := await self._shared.held(self._owed_to(receiver).intersection(some)):
-                if receiver.public_key == NOWHERE:  # without an envelope, which tells it from an answer of 0.3.0
+                if receiver.public_key == NOWHERE:  # a proof that we hold the keys; see `handover.py`
                     await self._write(KeysSent(receiver.id, tuple(secrets), b""))
                 else:
                     await self._write(self._shared.sent_to(receiver, secrets))

@@ -4,8 +4,7 @@ An envelope in the stream proves nothing: its receiver may have lost its key sto
 replica asks for its own keys, and a key is handed over once another replica has sent it. Only its holders can do
 that, and a replica that is leaving does not. If it begins to leave later, it hands this key over too.
 
-The request names the public key `NOWHERE`, so a node without keys can ask too, and an answer has no envelope. Release
-0.3.0 takes it for an ordinary request: it sends an envelope that reveals nothing, even while it is leaving.
+The request names the public key `NOWHERE`, so a node without keys can ask too, and an answer has no envelope.
 """
 
 from collections.abc import Collection

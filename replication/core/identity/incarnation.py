@@ -46,4 +46,4 @@ class Incarnation:
     def _count(self, number: int, effects: Effects) -> None:
         self.number = number
         self._members.speak(number)
-        effects.persist.append(Remember("incarnation", b"+%d" % number))  # without "+", readers of 0.4.0 warn
+        effects.persist.append(Remember("incarnation", b"+%d" % number))  # the stored form has a sign

@@ -158,5 +158,5 @@ async def test_the_first_upgrade_of_a_node_causes_no_warning(run, tmp_path, capl
         await journal.store.remember("incarnation", b"7")
     async with run("before") as journal:
         assert await why_stale(journal, await id_at(journal, 2)) == ""
-        assert (await journal.store.remembered())["incarnation"].startswith(b"+"), "or readers of 0.4.0 warn"
+        assert (await journal.store.remembered())["incarnation"].startswith(b"+")
     assert not caplog.messages

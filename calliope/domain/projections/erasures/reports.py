@@ -127,7 +127,7 @@ class ViewReport:
 
     @property
     def is_former(self) -> bool:
-        """Whether the view may have moved away. Only such a report denies personal data, so 0.3.0 skips it too."""
+        """Whether the view may have moved away. Only such a report denies personal data."""
         return not self.report.has_personal_data
 
     def marked(self, *, is_former: bool) -> "ViewReport":

@@ -1,4 +1,4 @@
-"""`NatsSummaries`: a note with the `BlockSummary` of each block of messages. Earlier releases ignore these notes.
+"""`NatsSummaries`: a note with the `BlockSummary` of each block of messages.
 
 A server that lost its last messages reuses their numbers, and a summary of lost messages would hide the new ones. So
 each note names a *witness*: a message at the end of its block or after it, with the time when the server stored it.

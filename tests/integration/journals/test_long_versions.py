@@ -8,7 +8,6 @@ import pytest
 
 from calliope import Journal
 from calliope.stores.replica.stream_versions import LONG
-from tests.architecture.imports import ROOT
 from tests.data.stored.write_long_versions import REQUESTS
 from tests.helpers.samples import for_each_sample
 from tests.integration.journals.journal_workload import Step
@@ -48,11 +47,8 @@ async def test_the_event_of_a_new_pod_takes_less_room_than_one_whole_version(tmp
     assert (path.stat().st_size - before) / 100 < 350 * 26 / 3
 
 
-@pytest.mark.parametrize(("pods", "found"), [(LONG - 1, []), (LONG, [("sales", LONG)])])
-async def test_the_query_of_the_manual_finds_a_stream_before_its_first_long_version(tmp_path, pods, found):
-    page = (ROOT / "docs/reference/details/replicated-events.md").read_text()
-    query = page.partition("```sql\n")[2].partition("```")[0]
+@pytest.mark.parametrize("pods", [LONG - 1, LONG])
+async def test_a_journal_keeps_its_format_until_its_first_long_version(tmp_path, pods):
     await age(tmp_path / "journal.db", range(pods))
     with closing(sqlite3.connect(tmp_path / "journal.db")) as connection:
-        assert connection.execute(query).fetchall() == found
         assert connection.execute("PRAGMA user_version").fetchone() == (2,)

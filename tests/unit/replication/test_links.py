@@ -1,3 +1,4 @@
+import itertools
 import logging
 from contextlib import asynccontextmanager
 
@@ -88,6 +89,19 @@ async def test_a_configured_address_is_dialled_and_both_sides_are_connected(netw
     async with running(clock, a, b):
         assert (a.connected, b.connected) == (["b"], ["a"])
     assert (a.history, b.history) == (["+b", "-b"], ["+a", "-a"])
+
+
+async def test_replicas_that_dial_in_turn_meet_behind_a_load_balancer_that_takes_them_in_turn(network, clock):
+    a, b = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B")
+    turns = itertools.cycle("AB")
+    for peer in (a, b):
+        peer.transport.connect = lambda _, connect=peer.transport.connect: connect(next(turns))
+    async with running(clock, a, b):
+        for peer in (a, b):
+            peer.links.configure("balancer")
+            await clock.advance(0.01)
+        await clock.advance(60)
+        assert (a.connected, b.connected) == (["b"], ["a"])
 
 
 async def test_an_address_is_dialled_with_growing_pauses_until_it_answers(network, clock):

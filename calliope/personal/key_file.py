@@ -28,6 +28,7 @@ from calliope.stores.sqlite.connection import leave_log_alone
 from calliope.stores.sqlite.errors import disk_advice
 from calliope.stores.sqlite.files.inherited import new_connection
 from calliope.stores.sqlite.files.open_file import OpenFile
+from calliope.stores.sqlite.log_limit import LogLimit
 
 APPLICATION_ID = 0x43616C4B  # "CalK"
 
@@ -74,6 +75,7 @@ class KeyFile:
     def __init__(self, path: str | PathLike[str], *, create: bool = True) -> None:
         self._shown = os.fspath(path)
         self._lock = threading.Lock()
+        self._limit = LogLimit()
         self._forks = fork_count()
         self._file: OpenFile | None = None
         self._key_count = self._destroyed_count = self._rewrites = 0
@@ -217,7 +219,9 @@ class KeyFile:
         self._connection.execute("BEGIN IMMEDIATE")
         try:
             yield
-            self._connection.execute("COMMIT")
+            self._limit.commit(
+                self._connection, self._connection.filename_wal, lambda: self._connection.execute("COMMIT")
+            )
         except BaseException:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")

@@ -88,6 +88,22 @@ async def test_a_busy_writer_leaves_the_lock_to_a_waiting_one_after_its_turn(bus
     assert clock.pauses == [write_lock.YIELD_SECONDS], "the flag is down again"
 
 
+async def test_the_first_write_of_a_new_process_raises_the_flag_too(path, busy, clock):
+    flags = []
+
+    def look_and_release(_seconds):
+        with open(f"{path}-wal", "rb") as log:
+            flags.append(write_lock.is_flag_raised(log.fileno()))
+        holder.execute("ROLLBACK")
+
+    async with aclosing(await SqliteStore.open(path)) as new:
+        with other_program(path) as holder:
+            holder.execute("BEGIN IMMEDIATE")
+            clock.during = look_and_release
+            await new.append(append_of("new"))
+    assert flags == [True]
+
+
 async def test_a_frozen_waiter_costs_one_pause_for_each_turn(busy, waiter, clock):
     for _ in range(3):
         clock.now += 2 * write_lock.TURN_SECONDS

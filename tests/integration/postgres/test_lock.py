@@ -33,6 +33,7 @@ from tests.integration.postgres import statements
 from tests.integration.postgres.databases import database
 from tests.integration.postgres.workers import (
     absent_standby,
+    fleet,
     holding_the_row,
     outcome_of,
     role_with_all_rights,
@@ -94,6 +95,16 @@ async def test_writers_get_the_lock_in_the_order_in_which_they_asked(url, patien
         await waiters(url, 0)
         await workers[0].append(append_of("last"))
         assert await stream_ids(workers[0]) == [*[f"s{number}" for number in range(8)], "last"]
+
+
+@pytest.mark.parametrize("group_commit", ["no", "yes"])
+async def test_a_writer_that_has_waited_for_half_of_its_time_skips_the_queue(url, monkeypatch, group_commit):
+    monkeypatch.setattr(address, "LOCK_SECONDS", 10)
+    turn = f"SELECT pg_advisory_xact_lock({lock._QUEUE_KEY}, 'journal'::regclass::oid::integer)"
+    async with fleet(*[f"{url}&statement_timeout=7&group_commit={group_commit}"] * 2) as (late, _):
+        with holding_the_row(url, turn):  # stands for a queue in which the writer never gets to the front
+            await late.append(append_of("late"))
+        assert (await stream_ids(late))[6:] == ["late"]
 
 
 async def test_a_silent_holder_is_ended_and_named_and_its_write_is_stored_once(url, impatient, monkeypatch, caplog):

@@ -5,8 +5,11 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
+from math import inf
+from unittest.mock import patch
 from urllib.parse import quote, urlencode
 
+from calliope.stores.postgres.client import following
 from calliope.stores.postgres.client.url import PostgresUrl
 
 
@@ -126,13 +129,17 @@ async def _message(reader: asyncio.StreamReader) -> bytes:
 
 @contextmanager
 def counting_proxy(url: str) -> Iterator[CountingProxy]:
-    """Yield a proxy to the server of a URL. A round trip is counted before its client gets the answer."""
+    """Yield a proxy to the server of a URL. A round trip is counted before its client gets the answer.
+
+    The periodic questions about a failover rest meanwhile, so that time does not change a count.
+    """
     proxy, listens, ended = CountingProxy(url), Future[None](), threading.Event()
     thread = threading.Thread(target=lambda: asyncio.run(proxy.run(listens, ended)), name="counting-proxy")
     thread.start()
     try:
         listens.result(timeout=60)
-        yield proxy
+        with patch.multiple(following, REFRESH_SECONDS=inf, TRUSTED_SECONDS=inf):
+            yield proxy
     finally:
         ended.set()
         thread.join()

@@ -144,7 +144,13 @@ PlainConnection = BlockingConnection | AwaitedConnection
 
 
 class PostgresConnect(partial[PlainConnection]):
-    """Returns a connection that is not open yet."""
+    """Returns a connection that is not open yet.
+
+    Attributes:
+        database: what it connects to, as `postgres_connector` takes it.
+    """
+
+    database: Any
 
 
 class Waiting(NamedTuple):
@@ -152,42 +158,6 @@ class Waiting(NamedTuple):
 
     connection: Any
     server: Server | None
-
-
-class RelayConnection:
-    """Runs one statement at a time. It connects at its first use, and again after an error."""
-
-    def __init__(self, connect: PostgresConnect) -> None:
-        self._connect = connect
-        self._connection: PlainConnection | None = None
-        self._server: Server | None = None
-        self._lock = anyio.Lock()
-
-    def waiting(self) -> Waiting | None:
-        """Return the connection on which `rows` waits; None while it connects."""
-        if self._connection is None or self._connection.driver is None:
-            return None
-        return Waiting(self._connection.driver, self._server)
-
-    async def rows(self, statement: str, values: Sequence[object]) -> list[Any]:
-        """Run a statement with `?` for each value, and return its rows."""
-        async with self._lock:
-            connection = self._connection = self._connection or self._connect()
-            try:
-                with anyio.fail_after(connection.answer_seconds):
-                    if self._server is None:
-                        await connection.open()
-                        self._server = await server_of(connection)
-                    return await connection.rows(statement, values)
-            except BaseException:
-                await self.close()
-                raise
-
-    async def close(self) -> None:
-        """Close the connection, or give it back to its engine."""
-        connection, self._connection, self._server = self._connection, None, None
-        if connection is not None:
-            await connection.close()
 
 
 async def server_of(connection: PlainConnection) -> Server:
@@ -202,6 +172,12 @@ def postgres_connector(database: Any) -> PostgresConnect:
     Raises:
         ValueError, ImportError: the URL is invalid, or the driver cannot be used.
     """
+    connect = _connector(database)
+    connect.database = database
+    return connect
+
+
+def _connector(database: Any) -> PostgresConnect:
     if isinstance(database, str):
         route = Route.to(database)
         if route.driver == "asyncpg":

@@ -6,13 +6,17 @@ import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import psycopg2
 
 from tests.helpers.postgres import OwnServer, own_server
+from tests.helpers.waiting import until
 
 PATIENCE_SECONDS = 60
+
+SOCKET = ".s.PGSQL.5432"
 
 DATABASES = {"UTF8": "shop", "SQL_ASCII": "old_shop"}
 
@@ -53,6 +57,19 @@ def start_standby(standby: OwnServer, primary: OwnServer) -> None:
     with (standby.folder / "postgresql.conf").open("a") as settings:
         settings.write(f"unix_socket_directories = '{standby.folder}'\n")
     standby.start()
+
+
+def lead(door: Path, server: OwnServer) -> Path:
+    """Let new connections to a folder reach a server, as a proxy does. Open ones stay where they are."""
+    door.mkdir(exist_ok=True)
+    (door / "next").symlink_to(server.folder / SOCKET)
+    (door / "next").replace(door / SOCKET)
+    return door
+
+
+async def wait_until_copied(pair: Pair) -> None:
+    [(end,)] = sql(pair.primary.url, "SELECT pg_current_wal_flush_lsn()")
+    await until(lambda: sql(pair.standby.url, f"SELECT pg_last_wal_replay_lsn() >= '{end}'") == [(True,)])
 
 
 def sql(url: str, statement: str) -> list[Any]:

@@ -4,7 +4,6 @@ import logging
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, closing, contextmanager
 from importlib import import_module
-from pathlib import Path
 
 import anyio
 import psycopg2
@@ -16,14 +15,19 @@ from calliope.domain.sql_view import SqlView
 from calliope.stores.postgres.client import takeover
 from tests.helpers.counting_proxy import counting_proxy
 from tests.helpers.folders import temporary_files_in_memory
-from tests.helpers.postgres import OwnServer
 from tests.helpers.waiting import until
 from tests.integration.reaching.parts import DRIVERS, PARTS, SOLD, Part, given
-from tests.integration.reaching.places import PATIENCE_SECONDS, Pair, Place, pair_of_servers, sql
+from tests.integration.reaching.places import (
+    PATIENCE_SECONDS,
+    Pair,
+    Place,
+    lead,
+    pair_of_servers,
+    sql,
+    wait_until_copied,
+)
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow]
-
-SOCKET = ".s.PGSQL.5432"
 
 ENGINE_DRIVERS = [driver for driver in DRIVERS if driver != "psycopg2"]
 
@@ -41,19 +45,6 @@ def _short_silence(monkeypatch):
 def own_pair() -> Iterator[Pair]:
     with temporary_files_in_memory(), pair_of_servers() as pair:
         yield pair
-
-
-def lead(door: Path, server: OwnServer) -> Path:
-    """Let new connections to a folder reach a server, as a proxy does. Open ones stay where they are."""
-    door.mkdir(exist_ok=True)
-    (door / "next").symlink_to(server.folder / SOCKET)
-    (door / "next").replace(door / SOCKET)
-    return door
-
-
-async def wait_until_copied(pair: Pair) -> None:
-    [(end,)] = sql(pair.primary.url, "SELECT pg_current_wal_flush_lsn()")
-    await until(lambda: sql(pair.standby.url, f"SELECT pg_last_wal_replay_lsn() >= '{end}'") == [(True,)])
 
 
 async def write_all(parts: dict[str, Part], text: str) -> None:

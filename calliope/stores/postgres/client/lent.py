@@ -4,6 +4,8 @@ The connection then belongs to the caller alone. One from an engine is a `Loan`,
 closing the connection. Neither SQLAlchemy nor Django is imported here.
 """
 
+from collections.abc import Callable
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -12,6 +14,8 @@ from calliope.stores.postgres.client.loans import Loan, loan_of, set_encoding
 from calliope.stores.postgres.client.url import with_defaults
 
 _JSONB, _TIMESTAMPTZ = 3802, 1184
+
+_NOT_FOR_PROBES = frozenset({"context", "cursor_factory", "row_factory", "prepare_threshold"})
 
 
 def is_instance(value: object, library: str, *names: str) -> bool:
@@ -31,6 +35,28 @@ def driver_of(database: Any) -> str:
         ValueError, ImportError: views and relays do not work with this driver, or with its version.
     """
     return checked_driver(database.Database.__name__ if is_of_django(database) else database.dialect.driver)
+
+
+def address_of(database: Any) -> dict[str, Any]:
+    """Return the host, port and database of an engine or a connection of Django; nothing unless it names one host."""
+    if is_of_django(database):
+        host, port, name = (database.settings_dict.get(each) for each in ("HOST", "PORT", "NAME"))
+    else:
+        url = database.url
+        host, port, name = url.query.get("host", url.host), url.query.get("port", url.port), url.database
+    return {"host": host, "port": port, "dbname": name} if host and isinstance(host, str) and "," not in host else {}
+
+
+def connector_beside_pool(driver: Any) -> Callable[[], Any] | None:
+    """If a connection is from `psycopg_pool`, return what opens a new one as that pool does.
+
+    The pool itself would lend an old connection, which cannot tell where its address leads now.
+    """
+    pool = getattr(driver, "_pool", None)
+    if pool is None or not isinstance(pool.conninfo, str) or callable(pool.kwargs):
+        return None
+    given = {name: value for name, value in (pool.kwargs or {}).items() if name not in _NOT_FOR_PROBES}
+    return partial(import_module("psycopg").connect, pool.conninfo, **given)
 
 
 def connect_like(database: Any) -> Any:

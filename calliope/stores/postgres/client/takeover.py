@@ -1,8 +1,9 @@
-"""Decides whether a silent connection leads to a primary that another server has replaced.
+"""Decides whether a connection leads to a primary that another server has replaced.
 
 TCP does not notice a server whose processes are stopped or whose disk hangs, nor a dead one behind a proxy. A time
 limit would also end slow statements on a healthy server. So when a connection has been silent for some seconds, a new
 connection to the same address asks which server answers. The silent one is given up only if that is another primary.
+The same holds for a connection that still answers; `following.py` says when to ask.
 
 A server is known by the time at which it started. A standby keeps that time when it is promoted.
 """
@@ -25,6 +26,9 @@ STARTED = "extract(epoch FROM pg_postmaster_start_time())::text"
 WHICH_SERVER = f"SELECT {STARTED}, pg_is_in_recovery(), pg_backend_pid()"
 """The query whose row `Server.of` reads."""
 
+TIMELINE = "SELECT ('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::bigint"
+"""The query for a primary's timeline, which each promotion raises. Some hosted servers refuse it."""
+
 _replaced: set[str] = set()
 """When the replaced servers started. This only makes a question come sooner; each decision needs an answer."""
 
@@ -37,11 +41,13 @@ class Server:
         started: when it started.
         is_standby: whether it was a standby then.
         is_pooled: whether the answer came through a pooler, which may give the next statement to another server.
+        timeline: its timeline; 0 if that is not known.
     """
 
     started: str
     is_standby: bool
     is_pooled: bool
+    timeline: int = 0
 
     @classmethod
     def of(cls, connection: Any, row: Any) -> "Server":
@@ -61,22 +67,31 @@ def is_suspect(server: Server | None) -> bool:
     return server is not None and server.started in _replaced
 
 
-def has_taken_over(found: Server | None, own: Server | None, silent: Any) -> bool:
-    """Return whether a silent connection must be given up.
+def clear_suspicion(server: Server) -> None:
+    """Note that a new connection has reached this server again."""
+    _replaced.discard(server.started)
+
+
+def can_be_replaced(own: Server | None, connection: Any) -> bool:
+    """Return whether a connection may lead to a primary. A standby serves beside any primary."""
+    return own is None or not own.is_standby or _was_promoted(own, connection)
+
+
+def has_taken_over(found: Server | None, own: Server | None, connection: Any) -> bool:
+    """Return whether a connection must be given up.
 
     Args:
-        found: the server of a connection that was opened during the silence; None if none answered.
-        own: the server of the silent connection; None if it still waits for the answer to that very question.
-        silent: the driver's connection.
+        found: the server of a newer connection; None if none answered.
+        own: the server of the connection; None if it still waits for the answer to that very question.
+        connection: the driver's connection.
     """
     if found is None or found.is_standby:  # no primary answers, so the old one may still come back
         return False
     if own is None:  # a healthy server would have answered the earlier question first
         return True
-    if own.is_standby and not _was_promoted(own, silent):  # a standby serves beside any primary
+    if not can_be_replaced(own, connection):
         return False
     if found.started == own.started:
-        _replaced.discard(own.started)
         return False
     _replaced.add(own.started)
     return True

@@ -62,6 +62,7 @@ class PostgresReaders:
                     reader = PostgresReader(self._address.connect())
                     if not reader.connection.is_to_standby:  # a later read on a standby would go back in time
                         self.seek_primary()
+                reader.connection.check_primary()
                 return read(reader)
             except (psycopg.Error, StorageError) as error:
                 if reader is not None:

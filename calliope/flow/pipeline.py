@@ -1,19 +1,22 @@
 """`Pipeline`: a source connected to a sink. `Run`: a pipeline that runs while a block executes."""
 
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from types import TracebackType
 from typing import Any, Generic, TypeVar
 
 import anyio
 
+from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.errors import RunDisposedError
-from calliope.flow.inlet import Open
+from calliope.flow.inlet import Inlet, Open
 from calliope.flow.running import host
 from calliope.flow.running.block import entered_block
+from calliope.flow.running.cancellation import CancellationWatch, ending
 from calliope.flow.running.closing import opened
 from calliope.flow.sink import Sink
 
+T = TypeVar("T")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
@@ -43,7 +46,28 @@ class Pipeline(Generic[R_co]):
 
     def running(self) -> "Run[R_co]":
         """Run in the background of an `async with` block; leaving the block ends the run."""
-        return Run(self.run)
+        return Run(Pipeline(lambda: _WatchedInlet(self._open()), self._sink).run)
+
+
+class _WatchedInlet(Supplier[T]):
+    """Ends a run at the next pull of a user's own sink, if that sink has absorbed the cancellation."""
+
+    def __init__(self, inlet: Inlet[T]) -> None:
+        self._inlet = inlet
+        self._watch = CancellationWatch()
+
+    def pull(self, limit: int, /) -> Coroutine[Any, Any, Sequence[T]]:
+        if ending:
+            self._watch.check()
+        return self._inlet.pull(limit)
+
+    async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
+        if ending:
+            self._watch.check()
+        return await pull(self._inlet, limit, demand)
+
+    async def aclose(self) -> None:
+        await self._inlet.aclose()
 
 
 class Run(Generic[R]):

@@ -8,6 +8,7 @@ from typing import Any, NoReturn, TypeVar
 from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import Inlet, Stage
 from calliope.flow.operators.stages import attaching
+from calliope.flow.running.cancellation import CancellationWatch, ending
 
 T = TypeVar("T")
 
@@ -19,11 +20,15 @@ class AwaitingInlet(Supplier[T]):
         self._upstream = upstream
         self._function = function
         self._pulled: Iterator[Any] = iter(())
+        self._watch = CancellationWatch()
 
     async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return one result: the function may have to wait for the next."""
         for element in self._pulled:
-            return (await self._function(element),)
+            result = await self._function(element)
+            if ending:
+                self._watch.check()
+            return (result,)
         self._pulled = iter(chunk := await pull(self._upstream, limit, demand))
         return await self.supply(limit, demand) if chunk else ()
 

@@ -10,6 +10,7 @@ from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import Inlet, Open, Stage
 from calliope.flow.operators.failure_log import FailureLog
 from calliope.flow.operators.sequences import checked_errors
+from calliope.flow.running.cancellation import CancellationWatch, cancellations
 from calliope.flow.running.closing import close
 from calliope.flow.used_iterators import InputGoneError, UsedIterators
 
@@ -91,10 +92,14 @@ class RetryPolicy:
     async def call(self, function: Callable[[Any], Awaitable[T]], element: Any) -> T:
         """Return the result of the first call that succeeds."""
         failures, failure, log = 0, None, None
+        watch = CancellationWatch()
         while True:
+            before = cancellations()
             try:
                 return await function(element)
             except Exception as error:
+                if await watch.is_replaced_by(error, before):
+                    raise
                 failures += 1
                 fatal, failure = self.fatal_error(error, failures, failure), error
             if fatal is not None:
@@ -114,6 +119,7 @@ class RetryInlet(Supplier[T]):
         self._failure: Exception | None = None
         self._iterators: UsedIterators | None = None
         self._log: FailureLog | None = None
+        self._watch = CancellationWatch()
 
     async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements of the current run; if it fails, start the next run."""
@@ -122,9 +128,12 @@ class RetryInlet(Supplier[T]):
             self._iterators = UsedIterators(demand.iterators, outer_keeps_elements=demand.keeps_elements)
         demand = demand.surviving_errors()._replace(iterators=self._iterators, keeps_elements=True)
         while True:
+            before = cancellations()
             try:
                 chunk = await pull(self._inlet, limit, demand)
             except Exception as error:
+                if await self._watch.is_replaced_by(error, before):
+                    raise
                 self._failures += 1
                 fatal, self._failure = self._policy.fatal_error(error, self._failures, self._failure), error
             else:

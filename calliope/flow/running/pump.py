@@ -13,6 +13,7 @@ import anyio
 from calliope.flow.demand import ALL, Demand, pull
 from calliope.flow.inlet import Inlet
 from calliope.flow.running import host
+from calliope.flow.running.cancellation import follows_cancellation
 from calliope.flow.running.close_on_break import is_by_hand
 from calliope.flow.running.closing import close
 
@@ -121,7 +122,7 @@ class Pump(Generic[T]):
             raise
         except BaseException as error:
             # A pull can fail just as it is stopped. Only an error of its clean-up counts as an error of closing.
-            if not self._stopped or _follows_cancellation(error):
+            if not self._stopped or follows_cancellation(error):
                 self._record(error)
         finally:
             await self._end()
@@ -179,9 +180,3 @@ class Pump(Generic[T]):
         error, self._closing_error = self._closing_error, None
         if error is not None:
             raise error
-
-
-def _follows_cancellation(error: BaseException | None) -> bool:
-    while error is not None and not isinstance(error, anyio.get_cancelled_exc_class()):
-        error = error.__context__
-    return error is not None

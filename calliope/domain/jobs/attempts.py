@@ -4,12 +4,14 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from typing import Any, Generic
 
 import anyio
 from typing_extensions import TypeVar
 
 from calliope.domain.jobs.events import JobFailed, JobSucceeded
+from calliope.domain.reacting.grace import with_grace
 from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgres_away
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.user_calls import finish
@@ -89,15 +91,16 @@ class Attempts:
                 return JobSucceeded(run.job_id, run.planned)
 
     async def _call(self, function: JobFunction, run: JobRun) -> None:
+        attempt = partial(with_grace, f"job {run.job_id!r}", lambda: finish(function(run)))
         if self.timeout_seconds is None:
-            await finish(function(run))
+            await attempt()
             return
         call, error = anyio.CancelScope(), None
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._cancel_late, call, run, self.timeout_seconds)
             try:
                 with call:
-                    await finish(function(run))
+                    await attempt()
             except Exception as raised:  # the task group would wrap it
                 error = raised
             tasks.cancel_scope.cancel()

@@ -10,12 +10,10 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import cast
 
 import anyio
 
 from calliope import Journal
-from calliope.stores.replica_store import ReplicaStore
 from crdts import GCounter, VersionVector
 from replication import Node
 from replication.transports.memory import MemoryNetwork
@@ -39,7 +37,7 @@ async def measure(folder: Path, log_count: int) -> None:
     ended = VersionVector({f"device~{number:08x}": 1 for number in range(log_count)})
     for name in "ab":
         async with Journal.open(folder / name) as journal:
-            await cast(ReplicaStore, journal.store).install_snapshot(ended)
+            await journal.store.install_snapshot(ended)
     nodes: list[Node] = []
     async with MemoryNetwork() as network, AsyncExitStack() as stack:
         async with measured("start and first write at both", nodes):

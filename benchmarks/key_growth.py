@@ -8,11 +8,9 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import cast
 
 import anyio
 
-from calliope.stores.replica_store import ReplicaStore
 from crdts import LWWMap, ORSet
 from replication import Node
 from replication.transports.memory import MemoryNetwork
@@ -38,7 +36,7 @@ async def reboot_and_write(network: MemoryNetwork, path: Path, *, is_online: boo
     if await anyio.Path(path).exists():  # the mark belongs to the file, not to its copy
         shutil.move(shutil.copy(path, path.with_suffix(".copy")), path)
     async with node_on(network, path, *["server"] * is_online) as device:
-        replicas, store = 1 + is_online, cast(ReplicaStore, device.journal.store)
+        replicas, store = 1 + is_online, device.journal.store
         await device.replicator.get("tags", ORSet, replicas, PATIENCE_SECONDS)
         before = store.vector
         await device.replicator.update(
@@ -91,7 +89,7 @@ async def sessions(folder: Path, count: int) -> None:
                     await anyio.sleep(0.05)
             if done * REPORTS // count > first * REPORTS // count:
                 size = max((folder / name).stat().st_size for name in "ab")
-                states = len(await cast(ReplicaStore, a.journal.store).states(limit=count + 1_000, bodies=False))
+                states = len(await a.journal.store.states(limit=count + 1_000, bodies=False))
                 seconds = time.process_time()
                 print(f"{done:10,} sessions{size:14,} bytes{states:8,} states{seconds:8.0f} s of CPU", flush=True)
 

@@ -4,13 +4,11 @@ import ssl
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import cast
 
 import trustme
 
 from benchmarks.helpers.light_device import DEVICE_ID, LightDevice, prepared_log
 from calliope import Journal
-from calliope.stores.replica_store import ReplicaStore
 from replication.spaces import Registry
 from replication.transports.websocket import WebSocketTransport
 
@@ -65,5 +63,5 @@ def _folders(folder: Path) -> list[str]:
 
 async def _stored_count(file: Path) -> int:
     async with Journal.open(file) as journal:
-        held = cast(ReplicaStore, journal.store).vector
+        held = journal.store.vector
         return sum(count for log_id, count in held.items() if log_id.startswith(DEVICE_ID))

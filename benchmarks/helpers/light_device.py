@@ -5,12 +5,11 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
-from typing import cast
 
 from benchmarks.helpers.sync_systems import Device
 from calliope.runtime.recent import Recent
 from calliope.stores.replica.log_state import new_node_log_id
-from calliope.stores.replica_store import LogPage, ReplicaStore
+from calliope.stores.replica_store import LogPage
 from calliope.stores.versioned import LogEntry
 from crdts import ORSet, VersionVector
 from replication import Node
@@ -29,7 +28,7 @@ async def prepared_log(count: int) -> list[LogEntry]:
     """Return the log of a real node that has added `count` elements to a set, each in an entry of its own."""
     async with Node.open("memory://", replica_id=DEVICE_ID) as node:
         entries: list[LogEntry] = []
-        store = cast(ReplicaStore, node.journal.store)
+        store = node.journal.store
         for number in range(count):
             have = store.vector
             await node.replicator.update("items", ORSet, partial(ORSet.add, element=f"item {number}"))

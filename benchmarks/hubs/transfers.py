@@ -21,7 +21,6 @@ from benchmarks.helpers.server_process import PATIENCE_SECONDS, Cores, ServerPro
 from benchmarks.helpers.sync_systems import Device, connected
 from benchmarks.hubs.costs import Cost, Meter
 from benchmarks.hubs.phases import Plan, tenant_names, write_steadily
-from calliope.stores.replica_store import ReplicaStore
 from crdts import LWWRegister
 from replication import Node
 from replication.records import Collection, File, Records
@@ -72,7 +71,7 @@ async def prepared_cargo(folder: Path, megabytes: int, key_count: int) -> Cargo:
     async with Node.open(journal, replica_id="hub", mark_file=folder / "keys.mark") as node:
         await asyncio.gather(*map(write, range(WRITERS)))
         await node.replicator.checkpoint()
-        floor = cast(ReplicaStore, node.journal.store).floor
+        floor = node.journal.store.floor
         return Cargo(video, journal, key_count, is_compacted=bool(floor.to_dict()))
 
 

@@ -37,13 +37,14 @@ from calliope.retention.ledger import LEDGER_ID, ledger_of
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import version_of
 from calliope.runtime.threads import run_in_thread
+from calliope.stores.adapting import as_store
 from calliope.stores.files import sync_folder
 from calliope.stores.opening import frozen, is_on_server, path_of
 from calliope.stores.protocol import EventStore
-from calliope.stores.read_only import ReadOnlyStore
 from calliope.stores.replica.record_files import files_in, noted_folder
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
+from calliope.stores.store import Store
 
 Url = str | os.PathLike[str]
 
@@ -109,7 +110,9 @@ async def save_backup(
             parts[ARCHIVE] = _Part(archive, live.reader.archive.store)
         for part in parts.values():
             stack.push_async_callback(part.aclose)
-        given = await noted_folder(live.store) if files is None else Path(files)
+        given = None if files is None else Path(files)
+        if given is None and live.store.can_replicate:
+            given = await noted_folder(live.store)
         remedy = "name their folder with files (on the command line: --files)"
         sources = await run_in_thread(folders_of, journal, given, remedy)
         shared = earlier and earlier / RECORD_FILES
@@ -153,7 +156,7 @@ class _Part:
         can_freeze: whether its store can hold a moment.
     """
 
-    def __init__(self, url: Url, live: EventStore) -> None:
+    def __init__(self, url: Url, live: Store) -> None:
         if path_of(url) is None and not is_on_server(url):
             raise CopyRefusedError(f"a backup needs the path or the URL of a stored journal, not {url}")
         if is_on_server(url) and is_of_replica(live):
@@ -172,7 +175,7 @@ class _Part:
         if isinstance(self._frozen, FrozenFile):
             await save_file(self._frozen, path)
             return
-        store = self._live if self._frozen is None else ReadOnlyStore(cast(EventStore, self._frozen), path.name)
+        store = self._live if self._frozen is None else as_store(cast(EventStore, self._frozen))
         source, target = WholeReader(store), await SqliteStore.open(new_file(path))
         try:
             await Copier(source, target, ExactCopy(source, target), tell).run(verify=True)
@@ -185,7 +188,7 @@ class _Part:
             await self._frozen.aclose()
 
 
-async def _saved(live: EventStore, parts: dict[str, _Part], folder: Path, tell: Tell) -> bool:
+async def _saved(live: Store, parts: dict[str, _Part], folder: Path, tell: Tell) -> bool:
     """Write all parts; return False if they do not show one moment."""
     for _ in range(FREEZES_MAX):
         removals = await version_of(live, LEDGER_ID)

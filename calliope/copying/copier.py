@@ -18,11 +18,9 @@ from calliope.retention.ledger import LEDGER_ID
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import version_of
 from calliope.runtime.submitting import submitted_in_order
-from calliope.stores.protocol import EventStore, head_of
-from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.protocol import head_of
 from calliope.stores.record import StoredRecord
-from calliope.stores.replica_store import ReplicaStore
-from calliope.stores.restoring import RestorableStore, position_step
+from calliope.stores.store import Store
 
 Tell = Callable[[CopyProgress], None]
 
@@ -76,7 +74,7 @@ async def copy_journal(
     _check_pair(source.store, target.store, plain_only=plain_only)
     way: ExactCopy | RenumberedCopy
     store = target.store
-    if not (plain_only or renumber) and isinstance(store, RestorableStore) and await _is_exact(source.reader, store):
+    if not (plain_only or renumber) and store.can_restore and await _is_exact(source.reader, store):
         way = ExactCopy(source.reader, store)
     elif store.journal_id == source.id:
         raise CopyRefusedError(
@@ -101,7 +99,7 @@ class Copier:
         tell: receives the progress.
     """
 
-    def __init__(self, source: WholeReader, target: EventStore, way: ExactCopy | RenumberedCopy, tell: Tell) -> None:
+    def __init__(self, source: WholeReader, target: Store, way: ExactCopy | RenumberedCopy, tell: Tell) -> None:
         self._place = Place(source.journal_id)
         self._through = 0
         self._source = source
@@ -172,10 +170,10 @@ class Copier:
 
     async def _requests_after(self, position: int) -> Requests:
         """Return about a page of requests. For an exact copy on NATS, they end where a message ends."""
-        step = position_step(self._target) if isinstance(self._way, ExactCopy) else 1
+        step = self._target.position_step if isinstance(self._way, ExactCopy) else 1
         requests, through = Requests(), self._through
         while position < through and (page := await Walk(self._source, self._way.scope, position, through).next_page()):
-            requests += await requests_of(self._source.wrapped, page)
+            requests += await requests_of(self._source.journal_store, page)
             position = requests[-1][-1].position
             through = (position // step + 1) * step - 1
         return requests
@@ -218,25 +216,25 @@ class Copier:
         return self._place.moved(records[-1], copies[-1], event_count(records), same_positions=same)
 
 
-def is_of_replica(store: EventStore) -> bool:
+def is_of_replica(store: Store) -> bool:
     """Return whether a journal has replicated streams or keys."""
-    return isinstance(store, ReplicaStore) and bool(store.vector)
+    return store.can_replicate and bool(store.vector)
 
 
-async def _is_exact(source: WholeReader, target: RestorableStore) -> bool:
+async def _is_exact(source: WholeReader, target: Store) -> bool:
     """Return whether an exact copy has begun, or can begin. A copy with its own id continues as it began."""
     if target.journal_id == source.journal_id:
         return True
     return await head_of(target) == 0 and await can_keep_positions(source, target)
 
 
-def _check_pair(source: EventStore, target: EventStore, *, plain_only: bool) -> None:
+def _check_pair(source: Store, target: Store, *, plain_only: bool) -> None:
     """Check that two stores can be source and target.
 
     Raises:
         CopyRefusedError: they cannot.
     """
-    if source.journal_id == target.journal_id and _location(source) == _location(target):
+    if source.journal_id == target.journal_id and source.locate_journal() == target.locate_journal():
         raise CopyRefusedError(f"source and target are the same journal, {source.journal_id}; nothing was written")
     for name, store in (("source", source), ("target", target)):
         if is_of_replica(store) and not plain_only:
@@ -246,10 +244,3 @@ def _check_pair(source: EventStore, target: EventStore, *, plain_only: bool) -> 
                 " with its own replica id, and it receives them. To copy only the plain streams, use"
                 " plain_only (on the command line: --plain-only); nothing was written"
             )
-
-
-def _location(store: EventStore) -> object:
-    """Return where a journal is, which tells it from its copies. If this is misled, a copy finds nothing to add."""
-    if isinstance(store, ReadOnlyStore):
-        return _location(store.wrapped)
-    return getattr(store, "path", None) or getattr(getattr(store, "address", None), "shown", store)

@@ -12,27 +12,26 @@ from calliope.retention.ledger import LEDGER_ID, ledger_in
 from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import last_removed
 from calliope.runtime.submitting import submitted_in_order
-from calliope.stores.memory import MemoryStore
-from calliope.stores.protocol import EventStore, head_of
-from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.protocol import head_of
 from calliope.stores.record import StoredRecord, encode_plain
-from calliope.stores.restoring import KeptRequest, RestorableStore, fits_step, position_step
+from calliope.stores.restoring import KeptRequest, fits_step
+from calliope.stores.store import Store
 
 MEMORY_POSITIONS_MAX = 2**24
 """A journal in memory needs eight bytes for each removed position, and NATS leaves out thousands for each message."""
 
 
-async def can_keep_positions(source: EventStore, target: EventStore) -> bool:
+async def can_keep_positions(source: Store, target: Store) -> bool:
     """Return whether a target can have the positions of all events of a source."""
-    if isinstance(target, MemoryStore):
+    if target.is_in_memory:
         return await head_of(source) <= MEMORY_POSITIONS_MAX
-    step, walk, before = position_step(target), Walk(source, Scope(), 0), None
-    while step != position_step(source) and step > 1 and (records := await walk.next_page()):
+    step, walk, before = target.position_step, Walk(source, Scope(), 0), None
+    while step != source.position_step and step > 1 and (records := await walk.next_page()):
         for record in records:
             if not fits_step(step, before, record):
                 return False
             before = record
-    return before is not None or step in (1, position_step(source))  # an empty journal will get other positions
+    return before is not None or step in (1, source.position_step)  # an empty journal will get other positions
 
 
 class ExactCopy:
@@ -45,18 +44,14 @@ class ExactCopy:
 
     keeps_all_snapshots = True
 
-    def __init__(self, source: WholeReader, target: RestorableStore) -> None:
+    def __init__(self, source: WholeReader, target: Store) -> None:
         self.scope = Scope(adapted=self._adapted)
         self._source = source
         self._target = target
 
     async def prepare(self) -> None:
         """Refuse a source whose snapshots may include lost events. Clean up after a copy that was killed."""
-        store = self._source.wrapped
-        while isinstance(store, ReadOnlyStore):
-            store = store.wrapped
-        if check := getattr(store, "check_snapshots", None):  # only NATS can lose events and keep their snapshots
-            await check()
+        await self._source.check_snapshots()
         if self._target.journal_id == self._source.journal_id:
             await self._target.restore(())
 
@@ -77,7 +72,7 @@ class ExactCopy:
 
         async def find_start(first: StoredRecord) -> None:
             if await self._target.stream(first.stream_id) is None:
-                removed = await last_removed(self._source.wrapped, first.stream_id)
+                removed = await last_removed(self._source.journal_store, first.stream_id)
                 starts[first.position] = min(removed.position or 0, first.position - 1) if removed else 0
 
         continuing = [first for first in firsts.values() if first.sequence_number > 1]

@@ -33,12 +33,13 @@ from calliope.runtime.shown_url import without_password
 from calliope.runtime.threads import run_in_thread
 from calliope.stores.files import sync_folder
 from calliope.stores.opening import is_on_server, opener, path_of
-from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
+from calliope.stores.protocol import StoredSnapshot, head_of
 from calliope.stores.record import Selection, StoredType
 from calliope.stores.replica.record_files import FOLDER_FACT, beside, noted_folder
-from calliope.stores.restoring import UNFINISHED_ID, RestorableStore, note_restore
+from calliope.stores.restoring import UNFINISHED_ID, note_restore
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
+from calliope.stores.store import Store
 
 Url = str | os.PathLike[str]
 
@@ -123,7 +124,7 @@ async def _planned(
             raise _in_use(url)
     if is_of_replica(source) or has_files:
         raise CopyRefusedError(f"{file} belongs to a replica, so it can be restored only to a file")
-    if not isinstance(target, RestorableStore) or (found.position and not await can_keep_positions(source, target)):
+    if not target.can_restore or (found.position and not await can_keep_positions(source, target)):
         raise CopyRefusedError(
             f"{_place(url)} cannot have the positions of {file}: restore it to a file or to PostgreSQL, and move it"
             " from there with `calliope copy`"
@@ -158,7 +159,7 @@ def _publish(file: Path, path: Path) -> None:
     sync_folder(path.parent)
 
 
-async def _restore_on_server(source: WholeReader, target: RestorableStore, tell: Tell) -> None:
+async def _restore_on_server(source: WholeReader, target: Store, tell: Tell) -> None:
     await target.save_snapshot(StoredSnapshot(UNFINISHED_ID, 0, _UNFINISHED, system_clock(), b"\xc0"))
     await Copier(source, target, ExactCopy(source, target), tell).run(verify=True)
     await note_restore(source, target, system_clock())
@@ -166,7 +167,7 @@ async def _restore_on_server(source: WholeReader, target: RestorableStore, tell:
         await target.delete_snapshots(snapshot_id, keep=0)
 
 
-async def _have_same_end(source: EventStore, target: EventStore) -> bool:
+async def _have_same_end(source: Store, target: Store) -> bool:
     saved = await SavedJournal.of(source)
     if await SavedJournal.of(target) != saved:
         return False

@@ -18,10 +18,9 @@ from calliope.retention.ledger import Ledger
 from calliope.retention.parts import FURTHER_PARTS, Parts
 from calliope.retention.stream_ends import last_record, records_left
 from calliope.runtime.submitting import submitted_in_order
-from calliope.stores.protocol import AppendRequest, EventStore
+from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import NewEvent, Selection, StoredRecord, StoredType, encode_plain
-from calliope.stores.removing import checked_removing
-from calliope.stores.restoring import position_step
+from calliope.stores.store import Store
 
 STEPS_ID = "calliope:archive"
 
@@ -60,7 +59,7 @@ class Archive:
         store: as given.
     """
 
-    def __init__(self, store: EventStore, journal: EventStore) -> None:
+    def __init__(self, store: Store, journal: Store) -> None:
         self.id = store.journal_id
         self.steps = self.step_time = 0
         self.parts = Parts(store, journal.journal_id)
@@ -99,8 +98,8 @@ class Archive:
                 )
 
     def check_writable(self) -> None:
-        """Raise the errors of `checked_removing`."""
-        checked_removing(self.store)
+        """Raise the errors of `Store.check_can_remove`."""
+        self.store.check_can_remove()
 
     async def add(self, runs: Sequence[tuple[Sequence[StoredRecord], int]], timestamp: int) -> None:
         """Store records durably; each run has the arguments of `Parts.add`. Adding them again changes nothing."""
@@ -116,7 +115,7 @@ class Archive:
             known.append(count)
 
         await submitted_in_order([partial(add, *run) for run in runs])
-        step = position_step(self._journal)
+        step = self._journal.position_step
         await add_entries(self.store, entries, step, timestamp, may_exist=any(known))
         if sum(known) < len(entries):
             await self._step(timestamp)
@@ -145,7 +144,8 @@ class Archive:
 
     async def delete_stream(self, stream_id: str, last_position: int, timestamp: int) -> bool:
         """Delete the parts of a stream that begin up to a position; return whether there were any."""
-        store, existed = checked_removing(self.store), False
+        self.store.check_can_remove()
+        store, existed = self.store, False
         for part in [*await self.parts.further(stream_id), stream_id]:
             first = await self.parts.read(part, 0, 1)
             if first and first[0].position <= last_position:

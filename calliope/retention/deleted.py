@@ -16,8 +16,9 @@ import msgspec
 
 from calliope.retention.ledger import Deletion, Ledger
 from calliope.stores.notes import ids_with, page_of_ids
-from calliope.stores.protocol import EventStore, StoredSnapshot
+from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType, encode_plain
+from calliope.stores.store import Store
 
 OUTBOX_PREFIX = "calliope:outbox:"
 """A relay saves a snapshot whose id begins like this before it stores its first row."""
@@ -26,12 +27,12 @@ _PREFIX = "calliope:deleted:"
 _TYPE = StoredType("calliope.deleted", 1)
 
 
-async def has_outbox(store: EventStore) -> bool:
+async def has_outbox(store: Store) -> bool:
     """Return whether a journal may have got rows from an outbox."""
     return bool(await page_of_ids(store, OUTBOX_PREFIX, limit=1))
 
 
-async def note_deletions(store: EventStore, deletions: Sequence[Deletion], timestamp: int) -> None:
+async def note_deletions(store: Store, deletions: Sequence[Deletion], timestamp: int) -> None:
     """Record durably that streams may be gone from now on, unless none of them can have events of an outbox."""
     if await has_outbox(store):
         payload = encode_plain(sorted(_digest(each.stream_id.encode()) for each in deletions))
@@ -39,7 +40,7 @@ async def note_deletions(store: EventStore, deletions: Sequence[Deletion], times
         await store.save_snapshot(StoredSnapshot(note_id, 0, _TYPE, timestamp, payload))
 
 
-async def deleted_among(store: EventStore, ledger: Ledger, stream_ids: set[str], after: int) -> set[str]:
+async def deleted_among(store: Store, ledger: Ledger, stream_ids: set[str], after: int) -> set[str]:
     """Return those streams that may have been deleted with an event from an outbox after a position.
 
     That is all of them if a note is damaged, or if a program without notes may have deleted such a stream.

@@ -15,11 +15,11 @@ from calliope.retention.reader import WholeReader
 from calliope.retention.stamps import Stamps
 from calliope.retention.stream_ends import last_removed
 from calliope.runtime.submitting import submitted_in_order
-from calliope.stores.removing import RemovingStore
+from calliope.stores.store import Store
 
 
 async def delete_streams(
-    store: RemovingStore, reader: WholeReader, deletions: Sequence[Deletion], timestamp: int, leaving: Stamps = ()
+    store: Store, reader: WholeReader, deletions: Sequence[Deletion], timestamp: int, leaving: Stamps = ()
 ) -> list[str]:
     """Delete streams in a journal and in its archive; return the ids of those that got no newer event and are gone."""
     archive, deleted, gaps = reader.archive, list[str](), list[Gap]()

@@ -22,7 +22,7 @@ from calliope.retention.stamps import Stamps, note_stamps, stamps_of
 from calliope.retention.stream_ends import last_record, last_removed
 from calliope.stores.protocol import AppendRequest, EventStore
 from calliope.stores.record import NewEvent, Selection, StoredRecord, StoredType, StreamKind, encode_plain
-from calliope.stores.removing import RemovingStore
+from calliope.stores.store import Store
 
 LEDGER_ID = "calliope:removed"
 
@@ -230,7 +230,7 @@ async def ledger_of(store: EventStore) -> Ledger | None:
 
 
 async def change_ledger(
-    store: RemovingStore,
+    store: Store,
     change: Callable[[Ledger], Ledger],
     timestamp: int,
     *,

@@ -15,10 +15,11 @@ from calliope.retention.ledger import Gap, Ledger, ledger_of
 from calliope.retention.removal_count import RemovalCount
 from calliope.retention.replicated.mover import LogMover
 from calliope.retention.stream_ends import last_removed, version_of
-from calliope.stores.protocol import EventStore, Page, StoredSnapshot, before_last_seen
-from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.protocol import Page, StoredSnapshot, before_last_seen
 from calliope.stores.record import Selection, StreamKind
 from calliope.stores.run import RecordRun
+from calliope.stores.store import Store
+from calliope.streams.conditional.whole_journal import WholeJournal
 
 WARNED_STREAMS = 100
 """For how many closed streams a journal logs that a query may lack their events."""
@@ -32,7 +33,7 @@ _CLOSED = (
 _logger = logging.getLogger(__name__)
 
 
-class WholeReader(ReadOnlyStore):
+class WholeReader(WholeJournal):
     """A store for reading. Archived records have the positions and ids that they had in the journal.
 
     Args:
@@ -42,15 +43,13 @@ class WholeReader(ReadOnlyStore):
         archive: its archive, or None.
         log_mover: set by the journal's node if replicated events can move to that archive.
         removals: changes when a stream may have been deleted.
-        removed_types: the type names of the removed events that `read_all` has passed.
     """
 
-    def __init__(self, store: EventStore) -> None:
-        super().__init__(store, store.journal_id)
+    def __init__(self, store: Store) -> None:
+        super().__init__(store)
         self.archive: Archive | None = None
         self.log_mover: LogMover | None = None
         self.removals = RemovalCount(store)
-        self.removed_types = frozenset[str]()
         self._ledger = Ledger(store.journal_id)
         self._warned: set[str] = set()
 
@@ -73,14 +72,14 @@ class WholeReader(ReadOnlyStore):
 
     async def is_closed(self, stream_id: str) -> bool:
         """Return whether the id of a stream without events is closed; see `closed.py`."""
-        return await is_closed(self._events, self.archive, stream_id)
+        return await is_closed(self.journal_store, self.archive, stream_id)
 
     async def warn_if_closed(self, stream_id: str, head: int, *, is_replaced: bool = False) -> None:
         """See `ClosedStreams`. It does not ask the archive, which may be away."""
         if stream_id.startswith(RESERVED) or not (await self.removals.last(head, len(self.tail.setbacks))).number:
             return
-        if await is_closed(self._events, None, stream_id) and (
-            is_replaced or not await version_of(self._events, stream_id)
+        if await is_closed(self.journal_store, None, stream_id) and (
+            is_replaced or not await version_of(self.journal_store, stream_id)
         ):
             self._warn_once(stream_id)
 
@@ -92,7 +91,7 @@ class WholeReader(ReadOnlyStore):
     async def read_stream(self, stream_id: str, *, after: int, limit: int, kind: StreamKind | None = None) -> Page:
         """See `EventStore`."""
         try:
-            return await self._events.read_stream(stream_id, after=after, limit=limit, kind=kind)
+            return await self.journal_store.read_stream(stream_id, after=after, limit=limit, kind=kind)
         except EventsRemovedError:
             page = await self._archived(stream_id, after, limit)
             if page is None:
@@ -104,7 +103,7 @@ class WholeReader(ReadOnlyStore):
     ) -> tuple[StoredSnapshot | None, Page]:
         """See `EventStore`."""
         try:
-            return await self._events.read_since_snapshot(stream_id, through=through, limit=limit)
+            return await self.journal_store.read_since_snapshot(stream_id, through=through, limit=limit)
         except EventsRemovedError:
             snapshot = await self.load_snapshot(stream_id, through=through)
         return snapshot, await self.read_stream(stream_id, after=before_last_seen(snapshot), limit=limit, kind="plain")
@@ -112,15 +111,15 @@ class WholeReader(ReadOnlyStore):
     async def read_all(self, selection: Selection, *, after: int, limit: int) -> Page:
         """See `EventStore`. Removed events of other types, tags and times than the selected ones are not an error."""
         if selection.skip_removed and self.archive is None:
-            return await self._events.read_all(selection, after=after, limit=limit)
+            return await self.journal_store.read_all(selection, after=after, limit=limit)
         try:
             page, reported = (
-                await self._events.read_all(replace(selection, skip_removed=False), after=after, limit=limit),
+                await self.journal_store.read_all(replace(selection, skip_removed=False), after=after, limit=limit),
                 None,
             )
         except EventsRemovedError as error:
             reported = error
-            page = await self._events.read_all(replace(selection, skip_removed=True), after=after, limit=limit)
+            page = await self.journal_store.read_all(replace(selection, skip_removed=True), after=after, limit=limit)
         # Before a whole stream is archived, the ledger removes an event of its own, which the store reports. Only a
         # prefix hides that.
         if reported is None and not selection.prefix:
@@ -131,7 +130,7 @@ class WholeReader(ReadOnlyStore):
 
     async def _archived_until(self, selection: Selection, after: int, reported: EventsRemovedError | None) -> int:
         """Return up to which position the archive is needed, or 0; raise an error if records may be missing."""
-        ledger = await ledger_of(self._events)
+        ledger = await ledger_of(self.journal_store)
         if ledger is None:
             if reported is None or selection.skip_removed:
                 return 0
@@ -158,12 +157,12 @@ class WholeReader(ReadOnlyStore):
 
     async def _archived(self, stream_id: str, after: int, limit: int) -> Page | None:
         """Return a page of a stream from the part that ends where the journal continues, or None if there is none."""
-        if self.archive is None or (last := await last_removed(self._events, stream_id, None)) is None:
+        if self.archive is None or (last := await last_removed(self.journal_store, stream_id, None)) is None:
             return None
         part = await self.archive.parts.containing(stream_id, last.through, last.position or 0)
         if part is None or last.through <= after:
             return None
-        ledger = await ledger_of(self._events)
+        ledger = await ledger_of(self.journal_store)
         if ledger is not None and not ledger.may_be_in(self.archive.id, stream_id, last.position or 0):
             return None  # a restored journal has given this number and position to another event
         records = await self.archive.parts.read(part, after, min(limit, last.through - after))
@@ -171,5 +170,5 @@ class WholeReader(ReadOnlyStore):
             return None
         if records[0].sequence_number > after + 1:
             raise EventsRemovedError(stream_id, records[0].sequence_number - 1)
-        newest = await self._events.read_all(Selection(skip_removed=True), after=self.tail.position, limit=1)
+        newest = await self.journal_store.read_all(Selection(skip_removed=True), after=self.tail.position, limit=1)
         return Page(RecordRun(records), records[-1].position, newest.head)

@@ -25,9 +25,9 @@ from calliope.retention.replicated.permission import NEVER_DELETED, check_same_p
 from calliope.retention.stamps import stamps_in, stamps_of
 from calliope.retention.stream_ends import PAGE_RECORDS, last_record, last_removed, records_left, version_of
 from calliope.runtime.submitting import results_of, submitted_in_order
-from calliope.stores.protocol import EventStore, StreamSummary
+from calliope.stores.protocol import StreamSummary
 from calliope.stores.record import StoredRecord
-from calliope.stores.removing import checked_removing
+from calliope.stores.store import Store
 
 STEP_STREAMS = 32
 """The maximum number of streams in one step, unless they are known to be short."""
@@ -102,7 +102,7 @@ class Remover:
 
     def __init__(
         self,
-        store: EventStore,
+        store: Store,
         reader: WholeReader,
         now: int,
         *,
@@ -112,7 +112,8 @@ class Remover:
         if on_progress is not None and not callable(on_progress):
             raise TypeError(f"on_progress must be a function, not {shortened(on_progress)}; nothing was removed")
         self._on_progress = on_progress
-        self._store = checked_removing(store)
+        store.check_can_remove()
+        self._store = store
         self._reader = reader
         self._archive = reader.archive if to is None else to
         self._target = to

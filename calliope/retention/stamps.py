@@ -19,8 +19,9 @@ from calliope.errors import CorruptRecordError
 from calliope.events.bookmark import stamp_of
 from calliope.retention.stream_ends import PAGE_RECORDS, records_left
 from calliope.stores.notes import ids_with
-from calliope.stores.protocol import EventStore, StoredSnapshot
+from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredRecord, StoredType, encode_plain
+from calliope.stores.store import Store
 
 Stamps = tuple[tuple[int, int], ...]
 """Pairs of a position and the stamp of its event."""
@@ -43,7 +44,7 @@ def stamps_of(records: Iterable[StoredRecord]) -> Stamps:
     return tuple([(record.position, stamp_of(record)) for record in records])
 
 
-async def stamps_in(store: EventStore, stream_id: str, through: int) -> Stamps:
+async def stamps_in(store: Store, stream_id: str, through: int) -> Stamps:
     """Return the stamps of a plain stream's last events, up to a sequence number."""
     found: Stamps = ()
     after = max(through - STREAM_STAMPS_MAX, 0)
@@ -54,7 +55,7 @@ async def stamps_in(store: EventStore, stream_id: str, through: int) -> Stamps:
     return found
 
 
-async def note_stamps(store: EventStore, stamps: Stamps, timestamp: int) -> Stamps:
+async def note_stamps(store: Store, stamps: Stamps, timestamp: int) -> Stamps:
     """Save stamps in notes; return the rest, which does not fill a note."""
     rest = sorted(set(stamps))
     if len(rest) < NOTE_STAMPS_MIN:
@@ -69,7 +70,7 @@ async def note_stamps(store: EventStore, stamps: Stamps, timestamp: int) -> Stam
     return tuple(rest)
 
 
-async def noted_stamp(store: EventStore, position: int) -> int | None:
+async def noted_stamp(store: Store, position: int) -> int | None:
     """Return the stamp that a note has for a position, or None."""
     async for note_id in ids_with(store, _PREFIX, after=f"{_PREFIX}{position:020}"):
         note = await store.load_snapshot(note_id, through=0) if int(note_id.split(":")[-2]) <= position else None

@@ -12,8 +12,8 @@ import msgspec
 from calliope.events.payload import stored_type_of
 from calliope.personal.forgetting import STREAM_ID, KeysDestroyed
 from calliope.personal.key_store import KEY_ID_BYTES
-from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
+from calliope.stores.store import Store
 from calliope.streams.decoding import UNDECODED
 from calliope.streams.event_stream import EventStream
 from calliope.streams.reading import live_source, stored_source
@@ -34,7 +34,7 @@ class Forgotten:
         stream_of: returns the handle on a stream.
     """
 
-    def __init__(self, store: EventStore, stream_of: Callable[[str], EventStream[KeysDestroyed]]) -> None:
+    def __init__(self, store: Store, stream_of: Callable[[str], EventStream[KeysDestroyed]]) -> None:
         self._store = store
         self._stream_of = stream_of
 

@@ -13,16 +13,15 @@ from calliope.shared_keys.keyless import KeylessPeople
 from calliope.shared_keys.shared_keys import SharedKeys
 from calliope.shared_keys.stream import KeyStream
 from calliope.shared_keys.writing import WritingKeys
-from calliope.stores.protocol import EventStore
-from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import note_place
+from calliope.stores.store import Store
 from calliope.streams.codecs import Codecs
 from calliope.streams.event_stream import EventStream
 
 
 async def open_keys(
     keyring: Keyring,
-    store: EventStore,
+    store: Store,
     codecs: Codecs,
     clock: MicrosecondClock,
     event_stream: Callable[[str, type[KeysDestroyed]], EventStream[KeysDestroyed]],
@@ -36,7 +35,7 @@ async def open_keys(
     with suppress(JournalError):  # the journal must open on a full disk too; its first view tries again
         await note_place(store, clock())  # so that `remains_of` knows of the restore of a dump from before that view
     shared = None
-    if isinstance(store, ReplicaStore):
+    if store.can_replicate:
         shared = keyring.arrivals = SharedKeys(erasures, KeyStream(store, clock))
         codecs.sharing = WritingKeys(shared)
         await shared.catch_up()

@@ -1,4 +1,4 @@
-"""`ConditionalStore`: a store that writes to several streams at once, and only if a condition holds.
+"""`JointAppend`: the request of `Store.append_jointly`, which writes to several streams, and only if a condition holds.
 
 The condition is the append condition of https://dcb.events/specification/. It has a method of its own, so a store that
 does not know conditions never gets one, and cannot ignore it.
@@ -9,7 +9,6 @@ Invariant: a store checks the condition and writes the events under one lock. Th
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import Protocol, runtime_checkable
 
 import msgspec
 
@@ -17,17 +16,7 @@ from calliope.errors import ConditionFailedError, UnknownEventTypeError
 from calliope.stores.protocol import AppendRequest, Page
 from calliope.stores.record import Selection, StoredRecord
 
-__all__ = [
-    "ConditionalStore",
-    "JointAppend",
-    "Listed",
-    "Unchecked",
-    "UnlistedTypeError",
-    "beyond_the_end",
-    "check_among",
-    "first_match",
-    "repeated",
-]
+__all__ = ["JointAppend", "Listed", "Unchecked", "UnlistedTypeError", "check_among", "repeated"]
 
 
 class Unchecked(msgspec.Struct, frozen=True, gc=False):
@@ -86,7 +75,7 @@ class JointAppend(msgspec.Struct, frozen=True, gc=False):
             a later setback went below that position, because new records reuse the lost positions.
         listed: write nothing if a record after `after` has the tags of one of `unless`, and another type than these.
             A store may also refuse for such a record with other tags.
-        reconnections: for a store with an attribute of this name: write nothing, and raise `SetbackError`, if it no
+        reconnections: for a store that counts its `reconnections`: write nothing, and raise `SetbackError`, if it no
             longer has this value. The caller relies on other data of the store's server, which a failover may lose.
     """
 
@@ -98,25 +87,6 @@ class JointAppend(msgspec.Struct, frozen=True, gc=False):
     setbacks: int | None = None
     listed: Listed | None = None
     reconnections: int | None = None
-
-
-@runtime_checkable
-class ConditionalStore(Protocol):
-    """An `EventStore` that can check a condition across streams, and write to several streams in one commit."""
-
-    async def append_jointly(self, request: JointAppend) -> list[list[StoredRecord]]:
-        """Write all parts durably, at consecutive positions; return the records of each part.
-
-        If the streams already contain the event ids of all parts, return the earlier records, and check nothing else.
-
-        Raises:
-            ConditionFailedError: a record matches the condition; nothing was written.
-            UnlistedTypeError: see `JointAppend.listed`.
-            ValueError: only some of the parts were written before, or the journal ends before the position `after`;
-                nothing was written.
-            Exception: as in `EventStore.append`, for any of the parts.
-        """
-        ...
 
 
 class PartlyRepeatedError(ValueError):

@@ -42,9 +42,3 @@ class Faults:
 
     def __str__(self) -> str:
         return "; ".join(text for kind, text in FAULT_TEXTS.items() if self.has(kind))
-
-
-def faults_of(store: object) -> Faults:
-    """Return the faults of a store, or of the store that it wraps. They are empty if it keeps none."""
-    faults = getattr(getattr(store, "wrapped", store), "_faults", None)
-    return faults if isinstance(faults, Faults) else Faults()

@@ -1,70 +1,58 @@
-"""Stores for journals opened with `read_only=True`: they read from another store and reject every write."""
+"""`ReadOnlyStore`: the store of a journal opened with `read_only=True`. It forwards reads, and rejects writes.
+
+It inherits only those defaults of `Store` that say "this store cannot write that". So no caller needs the store behind
+it. `tests/unit/calliope/stores/test_store.py` lists these defaults, and compares the two classes.
+"""
 
 from collections.abc import Sequence
-from typing import Protocol, runtime_checkable
 
 from calliope.errors import ReadOnlyJournalError
 from calliope.stores.conditions import JointAppend, repeated
-from calliope.stores.protocol import AppendRequest, EventStore, Page, StoredSnapshot, StreamKind, StreamSummary
+from calliope.stores.faults import Faults
+from calliope.stores.protocol import AppendRequest, Page, StoredSnapshot, StreamKind, StreamSummary
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.replica_store import Appended, LogPage, ReplicaStore, StoredState, Writing
+from calliope.stores.replica_store import Appended, LogPage, StoredState, Writing
 from calliope.stores.rows.placing import check_may_follow
-from calliope.stores.searching import SearchingStore
+from calliope.stores.searching import BackwardPage
+from calliope.stores.store import Store
 from calliope.stores.versioned import LogEntry, Versioned
 from crdts import VersionVector
 
 
-def read_only_store(store: EventStore, url: str) -> EventStore:
-    """Return a store that reads from another store and writes nothing.
+class ReadOnlyStore(Store):
+    """A store that rejects writes with `ReadOnlyJournalError`.
 
     Args:
-        store: the store to read from. Closing the returned store closes it.
+        store: the store to read from. Closing this store closes it.
         url: the name of the journal in error messages.
     """
-    return ReadOnlyReplicaStore(store, url) if isinstance(store, ReplicaStore) else ReadOnlyStore(store, url)
 
-
-@runtime_checkable
-class RequestStore(Protocol):
-    """A store that can look up earlier requests by their event ids."""
-
-    async def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
-        """Return the records of the request with an event id in a plain stream, or None if there is no such request."""
-        ...
-
-
-class ReadOnlyStore:
-    """An event store that rejects writes. Every method that writes raises `ReadOnlyJournalError`."""
-
-    def __init__(self, store: EventStore, url: str) -> None:
+    def __init__(self, store: Store, url: str) -> None:
         self.journal_id = store.journal_id
         self.tail = store.tail
-        self._events = store
+        self.can_search = store.can_search
+        self.can_replicate = store.can_replicate
+        if store.can_replicate:
+            self.log_tail = store.log_tail
+        self.position_step = store.position_step
+        self.standby = store.standby
+        self._store = store
         self._url = url
-        if isinstance(store, SearchingStore):  # this store is a `SearchingStore` exactly if the other one is
-            self.read_backwards = store.read_backwards
-
-    @property
-    def wrapped(self) -> EventStore:
-        """The store that this one reads from."""
-        return self._events
 
     @property
     def places_in_order(self) -> bool:
         """See `EventStore`."""
-        return self._events.places_in_order
+        return self._store.places_in_order
 
     async def append(self, request: AppendRequest) -> list[StoredRecord]:
         """Return the records of a request that was written earlier; reject a new request.
-
-        Not every store can look up earlier requests; the others reject both.
 
         Raises:
             ExpectedVersionError, StreamKindError: a writable journal would reject the request too.
             ReadOnlyJournalError: a writable journal would accept the request.
         """
-        if isinstance(self._events, RequestStore) and request.event_id is not None:
-            earlier = await self._events.request(request.stream_id, request.event_id)
+        if request.event_id is not None:
+            earlier = await self._store.request(request.stream_id, request.event_id)
             if earlier is not None:
                 return earlier
             stream = await self.stream(request.stream_id, kind=request.kind)
@@ -73,27 +61,27 @@ class ReadOnlyStore:
 
     async def append_jointly(self, request: JointAppend) -> list[list[StoredRecord]]:
         """Return the records of a request that was written earlier; reject a new request."""
-        if isinstance(self._events, RequestStore) and request.parts[0].event_id is not None:
-            earlier = [await self._events.request(part.stream_id, part.event_id or "") for part in request.parts]
+        if request.parts[0].event_id is not None:
+            earlier = [await self._store.request(part.stream_id, part.event_id or "") for part in request.parts]
             if reply := repeated(request, earlier):
                 return reply
         raise self._refusal("no event was persisted")
 
     async def read_stream(self, stream_id: str, *, after: int, limit: int, kind: StreamKind | None = None) -> Page:
         """See `EventStore`."""
-        return await self._events.read_stream(stream_id, after=after, limit=limit, kind=kind)
+        return await self._store.read_stream(stream_id, after=after, limit=limit, kind=kind)
 
     async def read_all(self, selection: Selection, *, after: int, limit: int) -> Page:
         """See `EventStore`."""
-        return await self._events.read_all(selection, after=after, limit=limit)
+        return await self._store.read_all(selection, after=after, limit=limit)
 
     async def stream(self, stream_id: str, *, kind: StreamKind | None = None) -> StreamSummary | None:
         """See `EventStore`."""
-        return await self._events.stream(stream_id, kind=kind)
+        return await self._store.stream(stream_id, kind=kind)
 
     async def streams(self, *, prefix: str, after: str, limit: int) -> list[StreamSummary]:
         """See `EventStore`."""
-        return await self._events.streams(prefix=prefix, after=after, limit=limit)
+        return await self._store.streams(prefix=prefix, after=after, limit=limit)
 
     async def save_snapshot(self, snapshot: StoredSnapshot) -> None:
         """Raise `ReadOnlyJournalError`."""
@@ -101,21 +89,21 @@ class ReadOnlyStore:
 
     async def load_snapshot(self, snapshot_id: str, *, through: int) -> StoredSnapshot | None:
         """See `EventStore`."""
-        return await self._events.load_snapshot(snapshot_id, through=through)
+        return await self._store.load_snapshot(snapshot_id, through=through)
 
     async def read_since_snapshot(
         self, stream_id: str, *, through: int, limit: int
     ) -> tuple[StoredSnapshot | None, Page]:
         """See `EventStore`."""
-        return await self._events.read_since_snapshot(stream_id, through=through, limit=limit)
+        return await self._store.read_since_snapshot(stream_id, through=through, limit=limit)
 
     async def list_snapshots(self, snapshot_id: str) -> list[StoredSnapshot]:
         """See `EventStore`."""
-        return await self._events.list_snapshots(snapshot_id)
+        return await self._store.list_snapshots(snapshot_id)
 
     async def snapshot_ids(self, *, after: str, limit: int) -> list[str]:
         """See `EventStore`."""
-        return await self._events.snapshot_ids(after=after, limit=limit)
+        return await self._store.snapshot_ids(after=after, limit=limit)
 
     async def delete_snapshots(self, snapshot_id: str, *, keep: int) -> int:
         """Raise `ReadOnlyJournalError`."""
@@ -123,24 +111,57 @@ class ReadOnlyStore:
 
     async def aclose(self) -> None:
         """See `EventStore`."""
-        await self._events.aclose()
+        await self._store.aclose()
 
-    def _refusal(self, consequence: str) -> ReadOnlyJournalError:
-        return ReadOnlyJournalError(f"the journal {self._url} was opened with read_only=True; {consequence}")
+    async def read_backwards(self, selection: Selection, *, before: int, limit: int) -> BackwardPage:
+        """See `Store`."""
+        return await self._store.read_backwards(selection, before=before, limit=limit)
 
+    async def request(self, stream_id: str, event_id: str) -> list[StoredRecord] | None:
+        """See `Store`."""
+        return await self._store.request(stream_id, event_id)
 
-class ReadOnlyReplicaStore(ReadOnlyStore):
-    """A replica store that rejects writes. Every method that writes raises `ReadOnlyJournalError`."""
+    async def type_names(self) -> set[str]:
+        """See `Store`."""
+        return await self._store.type_names()
 
-    def __init__(self, store: ReplicaStore, url: str) -> None:
-        super().__init__(store, url)
-        self.log_tail = store.log_tail
-        self._store = store
+    async def snapshot_ids_with(self, prefix: str, *, after: str, limit: int) -> list[str]:
+        """See `Store`."""
+        return await self._store.snapshot_ids_with(prefix, after=after, limit=limit)
+
+    async def check_snapshots(self) -> None:
+        """See `Store`."""
+        await self._store.check_snapshots()
+
+    def locate_journal(self) -> object:
+        """See `Store`."""
+        return self._store.locate_journal()
+
+    def mark_place(self) -> str:
+        """See `Store`."""
+        return self._store.mark_place()
+
+    def file_loss(self) -> str:
+        """See `Store`."""
+        return self._store.file_loss()
+
+    def disk_faults(self) -> Faults:
+        """See `Store`."""
+        return self._store.disk_faults()
+
+    def check_can_remove(self) -> None:
+        """Raise `ReadOnlyJournalError`."""
+        raise ReadOnlyJournalError(f"journal {self.journal_id} is open for reading only; nothing was removed")
 
     @property
     def log_id(self) -> str:
         """See `ReplicaStore`."""
         return self._store.log_id
+
+    @property
+    def first_log_id(self) -> str:
+        """See `Store`."""
+        return self._store.first_log_id
 
     @property
     def vector(self) -> VersionVector:
@@ -189,6 +210,10 @@ class ReadOnlyReplicaStore(ReadOnlyStore):
         """See `ReplicaStore`."""
         return await self._store.states(prefix=prefix, after=after, limit=limit, bodies=bodies)
 
+    async def read_states_ahead(self, keys: Sequence[str], bytes_max: int) -> dict[str, StoredState]:
+        """See `Store`."""
+        return await self._store.read_states_ahead(keys, bytes_max)
+
     async def save_states(self, states: Sequence[StoredState], *, checkpoint: int | None = None) -> None:
         """Raise `ReadOnlyJournalError`."""
         raise self._refusal("no state was saved")
@@ -208,3 +233,6 @@ class ReadOnlyReplicaStore(ReadOnlyStore):
     async def remembered(self) -> dict[str, bytes]:
         """See `ReplicaStore`."""
         return await self._store.remembered()
+
+    def _refusal(self, consequence: str) -> ReadOnlyJournalError:
+        return ReadOnlyJournalError(f"the journal {self._url} was opened with read_only=True; {consequence}")

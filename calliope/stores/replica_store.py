@@ -10,10 +10,9 @@ Invariant: the journal has the entries of each log from 1 on without gaps. Only 
 Invariant: entries in `log_tail` are durable. The events of an entry are in their streams in the same commit.
 """
 
-from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 import msgspec
 
@@ -30,9 +29,7 @@ __all__ = [
     "CONCURRENT_SCAN_MAX",
     "Appended",
     "LogPage",
-    "MarkedReplicaStore",
     "ReplicaStore",
-    "SharedReplicaStore",
     "StoredState",
     "Writing",
 ]
@@ -261,37 +258,4 @@ class ReplicaStore(EventStore, Protocol):
 
     async def remembered(self) -> dict[str, bytes]:
         """Return all facts by name."""
-        ...
-
-
-@runtime_checkable
-class MarkedReplicaStore(Protocol):
-    """A replica store on which a node can continue its log. On any other store, each start begins a new log."""
-
-    async def begin_node(self, log_id: str, raise_mark: Callable[[str, int], None]) -> None:
-        """Make this process the only writer of a node's log, and raise the stored format to that of a node's journal.
-
-        Args:
-            log_id: as for `use_log`.
-            raise_mark: called before each commit, on any thread, with the log id and number of the last entry that this
-                process adds. If it raises `OSError`, nothing is committed.
-        """
-        ...
-
-
-@runtime_checkable
-class SharedReplicaStore(Protocol):
-    """A replica store on a server. Several hosts can open it, but only one node at a time can hold it."""
-
-    def held(self) -> AbstractAsyncContextManager[Callable[[], Coroutine[Any, Any, None]]]:
-        """Hold the journal for one node while the block runs. Other processes can still write events to it.
-
-        The block gets a function that watches the hold. It never returns; it raises `JournalBusyError` when another
-        node holds the journal, which can happen only after the server dropped this node's hold. From then on this node
-        can write no replicated events, no operations, no states and no entries of other replicas.
-        The same holds, with `CorruptJournalError`, once the server has lost commits of the log.
-
-        Raises:
-            JournalBusyError: another node holds the journal.
-        """
         ...

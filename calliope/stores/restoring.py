@@ -1,21 +1,19 @@
-"""`RestorableStore`: what a store offers in addition so that it can become an exact copy of another journal.
+"""Exact copies of a journal, which `Store.take_id` and `Store.restore` make, and the record of a restore.
 
 Offsets, skipped events, the ledger of removed events, the archive and the ids of events all refer to a journal's id
 and its positions. A copy that has both is the same journal, and nothing that refers to them needs a translation.
 """
 
-from collections.abc import Sequence
 from hashlib import blake2s
 from secrets import token_hex
-from typing import NamedTuple, Protocol, runtime_checkable
+from typing import NamedTuple
 
-from calliope.stores.protocol import EventStore, StoredSnapshot, head_of
-from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.protocol import StoredSnapshot, head_of
 from calliope.stores.record import StoredRecord, StoredType, decode_plain, encode_plain
-from calliope.stores.removing import RemovingStore
 from calliope.stores.rows.restoring import KeptRequest
+from calliope.stores.store import Store
 
-__all__ = ["KeptRequest", "RestorableStore"]
+__all__ = ["KeptRequest"]
 
 UNFINISHED_ID = "calliope:restoring"
 """The id of a snapshot that a journal on a server has while a backup is restored into it."""
@@ -48,7 +46,7 @@ class Restore(NamedTuple):
         return name == self.name or (name == self.earlier and position <= self.position)
 
 
-async def last_restore(store: EventStore) -> Restore:
+async def last_restore(store: Store) -> Restore:
     """Return the last restore of a journal."""
     found = await store.load_snapshot(RESTORED_ID, through=0)
     if found is None:
@@ -56,28 +54,24 @@ async def last_restore(store: EventStore) -> Restore:
     return Restore("damaged") if found.payload is None else Restore(*decode_plain(found.payload))
 
 
-async def note_restore(backup: EventStore, restored: EventStore, timestamp: int) -> None:
+async def note_restore(backup: Store, restored: Store, timestamp: int) -> None:
     """Record in a journal that it was restored from a backup."""
     restore = [token_hex(4), (await last_restore(backup)).name, await head_of(backup)]
     await restored.save_snapshot(StoredSnapshot(RESTORED_ID, 0, _RESTORED, timestamp, encode_plain(restore)))
 
 
-async def note_place(store: EventStore, timestamp: int) -> None:
+async def note_place(store: Store, timestamp: int) -> None:
     """Record where a journal is, so that `notice_restore` can tell when a dump of it is opened elsewhere."""
-    place = getattr(store, "place", "")
+    place = store.place
     if place and await store.load_snapshot(PLACE_ID, through=0) is None:
         await store.save_snapshot(StoredSnapshot(PLACE_ID, 0, _PLACE, timestamp, encode_plain(place)))
 
 
-async def notice_restore(store: EventStore, timestamp: int) -> None:
-    """Record a restore that the database's own tools have made. Call this before the first write.
-
-    A store may have one of two attributes. `is_new_copy` is true if it is the first to open a copy of a file. `place`
-    is a text that changes when its tables are restored, and is empty if it cannot write.
-    """
-    if getattr(store, "is_new_copy", False):
+async def notice_restore(store: Store, timestamp: int) -> None:
+    """Record a restore that the database's own tools have made. Call this before the first write."""
+    if store.is_new_copy:
         await note_restore(store, store, timestamp)
-    place = getattr(store, "place", "")
+    place = store.place
     noted = await store.load_snapshot(PLACE_ID, through=0) if place else None
     if noted is not None and noted.payload != encode_plain(place):
         # Processes that start together choose the same name. If it is still missing after the head was read, none of
@@ -88,41 +82,6 @@ async def notice_restore(store: EventStore, timestamp: int) -> None:
             await store.save_snapshot(StoredSnapshot(RESTORED_ID, 0, _RESTORED, timestamp, restore))
 
 
-@runtime_checkable
-class RestorableStore(RemovingStore, Protocol):
-    """An event store that can take over the id and the positions of another journal. No other program may use it."""
-
-    async def take_id(self, journal_id: str) -> None:
-        """Replace the id of a journal without events, durably.
-
-        Raises:
-            ValueError: the journal has events, or the id is not 16 hexadecimal digits; nothing was changed.
-        """
-        ...
-
-    async def restore(self, requests: Sequence[KeptRequest]) -> None:
-        """Append records durably with their positions and numbers. Positions that they leave out count as removed.
-
-        After an error or a kill, the journal has a beginning of the requests. Call it without requests before you read
-        such a journal.
-
-        Raises:
-            ExpectedVersionError: a request does not continue its stream; nothing was written.
-            ValueError: a position is not above the ones before it, or this store cannot have it; nothing was written.
-        """
-        ...
-
-
-def position_step(store: EventStore) -> int:
-    """Return 1 if a store can have any position.
-
-    With a larger step, the events of a commit belong to one stream and begin at a multiple of the step.
-    """
-    if isinstance(store, ReadOnlyStore):
-        return position_step(store.wrapped)
-    return int(getattr(store, "position_step", 1))
-
-
 def fits_step(step: int, before: StoredRecord | None, record: StoredRecord) -> bool:
     """Return whether a record can follow another one in a store with this `position_step`."""
     if record.position % step == 0:
@@ -131,7 +90,7 @@ def fits_step(step: int, before: StoredRecord | None, record: StoredRecord) -> b
 
 
 def check_may_take_id(journal_id: str, head: int) -> None:
-    """Raise the `ValueError` of `RestorableStore.take_id`."""
+    """Raise the `ValueError` of `Store.take_id`."""
     if len(journal_id) != 16 or journal_id.strip("0123456789abcdef"):
         raise ValueError(f"a journal id must be 16 hexadecimal digits, not {journal_id!r}; nothing was changed")
     if head:

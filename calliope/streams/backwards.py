@@ -7,10 +7,10 @@ from typing import Generic, TypeVar
 from calliope.events.bookmark import check_offset
 from calliope.flow import Source
 from calliope.limits import POSITION_MAX
-from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.run import RecordRun
-from calliope.stores.searching import BackwardPage, SearchingStore
+from calliope.stores.searching import BackwardPage
+from calliope.stores.store import Store
 from calliope.streams.decoding import RecordDecoder, Undelivered
 from calliope.streams.reading import PAGE_RECORDS_MAX
 
@@ -20,7 +20,7 @@ FIRST_PAGE_RECORDS = 1
 """Pages start with this many records and double. A search for the last of a few rare events ends when it has one."""
 
 
-def backward_source(store: EventStore, selection: Selection, until: int | None, decoder: RecordDecoder[T]) -> Source[T]:
+def backward_source(store: Store, selection: Selection, until: int | None, decoder: RecordDecoder[T]) -> Source[T]:
     """Return a source of the records up to a position that are stored when it runs, the newest first.
 
     Raises:
@@ -33,9 +33,9 @@ def backward_source(store: EventStore, selection: Selection, until: int | None, 
     )
 
 
-async def page_backwards(store: EventStore, selection: Selection, *, until: int, limit: int) -> BackwardPage:
+async def page_backwards(store: Store, selection: Selection, *, until: int, limit: int) -> BackwardPage:
     """Return matching records up to a position, the newest first; see `SearchingStore.read_backwards`."""
-    if isinstance(store, SearchingStore):
+    if store.can_search:
         return await store.read_backwards(selection, before=min(until + 1, POSITION_MAX), limit=limit)
     # Other stores only read forwards: read ever longer spans of positions, each before the last one.
     selection = replace(selection, skip_removed=True)
@@ -52,7 +52,7 @@ async def page_backwards(store: EventStore, selection: Selection, *, until: int,
 
 
 class _BackwardInlet(Generic[T]):
-    def __init__(self, store: EventStore, selection: Selection, until: int, decoder: RecordDecoder[T]) -> None:
+    def __init__(self, store: Store, selection: Selection, until: int, decoder: RecordDecoder[T]) -> None:
         self._store = store
         self._selection = selection
         self._until = until

@@ -7,8 +7,9 @@ from calliope.events.codec import UnknownEvent, event_classes, stored_names
 from calliope.flow import Source
 from calliope.limits import STREAM_ID_BYTES_MAX, TYPE_NAME_BYTES_MAX, TYPES_MAX, checked_text
 from calliope.runtime.instants import microseconds_of
-from calliope.stores.protocol import EventStore, StreamSummary
+from calliope.stores.protocol import StreamSummary
 from calliope.stores.record import Selection
+from calliope.stores.store import Store
 from calliope.streams.persisting import checked_tags
 from calliope.streams.reading import StreamsInlet
 
@@ -61,7 +62,7 @@ def each_type(types: str | type | Collection[str | type]) -> Collection[str | ty
     return (types,) if isinstance(types, (str, type)) or not isinstance(types, Collection) else types
 
 
-def streams_source(store: EventStore, prefix: str, after: str) -> Source[StreamSummary]:
+def streams_source(store: Store, prefix: str, after: str) -> Source[StreamSummary]:
     """Return the source for the arguments of `Journal.streams`.
 
     Raises:

@@ -15,11 +15,9 @@ from calliope.errors import JournalFormatError
 from calliope.limits import RESERVED, RESERVED_TYPES
 from calliope.runtime.system import monotonic
 from calliope.runtime.waking import Changes, SharedReads
-from calliope.stores.memory import MemoryStore
-from calliope.stores.protocol import EventStore
 from calliope.stores.replica.log_state import is_node_log
-from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.restoring import last_restore
+from calliope.stores.store import Store
 from calliope.stores.versioned import replica_of
 
 SITE = "site"
@@ -82,16 +80,16 @@ class SiteWatch:
     def __init__(self) -> None:
         self.site = Site(behind=NO_NODE)
         self.awaited: dict[str, str] = {}
-        self._store: ReplicaStore | None = None
+        self._store: Store | None = None
         self._fresh_until = inf
         self._changes = Changes()
         self._reads = SharedReads[None]()
 
-    async def open(self, store: EventStore, *, is_of_node: bool) -> None:
+    async def open(self, store: Store, *, is_of_node: bool) -> None:
         """Begin to watch a store. A journal that has never had a node is not read."""
-        if isinstance(store, MemoryStore):  # no other process can run its node
+        if store.is_in_memory:  # no other process can run its node
             self.site = Site()
-        elif isinstance(store, ReplicaStore) and not is_of_node:
+        elif store.can_replicate and not is_of_node:
             self._store, self._fresh_until = store, -inf
             if is_node_log(store.log_id):
                 await self._read()
@@ -158,7 +156,7 @@ class SiteWatch:
         self._fresh_until = began + FRESH_SECONDS
 
     @staticmethod
-    async def _stored(store: ReplicaStore) -> Site:
+    async def _stored(store: Store) -> Site:
         restore = await last_restore(store)
         try:
             facts = await store.remembered()

@@ -9,7 +9,8 @@ from anyio.abc import TaskStatus
 from msgspec import structs
 
 from calliope.errors import ConditionFailedError, ExpectedVersionError
-from calliope.stores.conditions import ConditionalStore, JointAppend, Unchecked
+from calliope.stores.adapting import as_store
+from calliope.stores.conditions import JointAppend, Unchecked
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Attributes, Selection, StoredRecord
 from calliope.testing.everything import everything
@@ -23,7 +24,7 @@ def item(types: str = "", tags: str = "") -> Selection:
 
 async def jointly(store: EventStore, request: JointAppend) -> list[list[StoredRecord]]:
     """Write a request to a store that must support it."""
-    assert isinstance(store, ConditionalStore)
+    store = as_store(store)
     return await store.append_jointly(request)
 
 

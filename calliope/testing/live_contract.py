@@ -8,6 +8,7 @@ import pytest
 from anyio.lowlevel import checkpoint
 
 from calliope.errors import JournalClosedError
+from calliope.stores.adapting import as_store
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
 from calliope.streams.decoding import RecordDecoder
@@ -76,7 +77,7 @@ class LiveContract:
 
         async def wait(stream_id: str | None) -> None:
             with pytest.raises(JournalClosedError):
-                await live_source(store, Selection(stream_id=stream_id), 0, _UNDECODED).run_drain()
+                await live_source(as_store(store), Selection(stream_id=stream_id), 0, _UNDECODED).run_drain()
             ended.append(stream_id)
 
         async with anyio.create_task_group() as group:
@@ -158,12 +159,12 @@ class LiveContract:
 
 async def follow(store: EventStore, selection: Selection, into: list[StoredRecord]) -> None:
     """Read the records of a selection live, forever."""
-    await live_source(store, selection, 0, _UNDECODED).run_for_each(into.append)
+    await live_source(as_store(store), selection, 0, _UNDECODED).run_for_each(into.append)
 
 
 async def follow_to(store: EventStore, selection: Selection, last: bytes, into: list[StoredRecord]) -> None:
     """Read the records of a selection live, up to and including the first one with the payload `last`."""
-    live = live_source(store, selection, 0, _UNDECODED)
+    live = live_source(as_store(store), selection, 0, _UNDECODED)
     into += await live.take_while(lambda record: record.payload != last, inclusive=True).run_collect()
 
 

@@ -10,10 +10,11 @@ from msgspec.structs import replace
 
 from calliope.errors import EventsRemovedError, ExpectedVersionError, StreamKindError
 from calliope.limits import POSITION_MAX
+from calliope.stores.adapting import as_store
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord, minted_id
-from calliope.stores.removing import RemovingStore
 from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.store import Store
 from calliope.testing.everything import everything
 from calliope.testing.live_contract import PATIENCE_SECONDS, follow_to
 from calliope.testing.requests import append_of, writing_of
@@ -22,9 +23,10 @@ from calliope.testing.snapshot_contract import snapshot_of
 LEFT = Selection(skip_removed=True)
 
 
-def removing(store: EventStore) -> RemovingStore:
+def removing(store: EventStore) -> Store:
     """Return a store as one that can remove events."""
-    assert isinstance(store, RemovingStore)
+    store = as_store(store)
+    store.check_can_remove()
     return store
 
 

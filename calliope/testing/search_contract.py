@@ -7,10 +7,9 @@ import pytest
 from msgspec import structs
 
 from calliope.limits import POSITION_MAX
+from calliope.stores.adapting import as_store
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.removing import RemovingStore
-from calliope.stores.searching import SearchingStore
 from calliope.testing.everything import everything
 from calliope.testing.requests import append_of
 
@@ -35,7 +34,7 @@ async def backwards(
     store: EventStore, selection: Selection, *, before: int = POSITION_MAX, limit: int = 1_000
 ) -> list[StoredRecord]:
     """Return all matching records, the newest first, and check each page."""
-    assert isinstance(store, SearchingStore)
+    store = as_store(store)
     records: list[StoredRecord] = []
     while True:
         page = await store.read_backwards(selection, before=before, limit=limit)
@@ -80,7 +79,7 @@ class SearchingStoreContract:
             assert await backwards(store, Selection(), before=record.position) == log[:index][::-1]
 
     async def test_a_search_backwards_skips_removed_events(self, store: EventStore) -> None:
-        if not isinstance(store, RemovingStore):
+        if not (store := as_store(store)).can_remove:
             pytest.skip("this store does not remove events")
         await _written(store)
         assert await store.remove_events("order-1", through=4)

@@ -127,7 +127,7 @@ async def _position_of(events: Numbered, number: int) -> int:
     try:
         record = await stored_source(reader, selection, number - 1, number, UNDECODED).run_first(None)
     except EventsRemovedError:  # only the position of a stream's last removed event is known
-        last = await last_removed(reader.wrapped, events.stream_id, kind)
+        last = await last_removed(reader.journal_store, events.stream_id, kind)
         return 0 if last is None or last.through != number else last.position or 0
     except CorruptRecordError:  # a client may begin after a damaged event
         return 0

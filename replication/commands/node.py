@@ -18,7 +18,6 @@ from calliope.journal import Journal
 from calliope.runtime.background_tasks import owned
 from calliope.shared_keys.stream import replica_id_of
 from calliope.stores.opening import is_on_server, path_of
-from calliope.stores.replica_store import ReplicaStore
 from replication.commands.credentials import (
     RELOADING,
     CredentialFiles,
@@ -294,4 +293,4 @@ def known_replica_id(kept: Path | str | None) -> str:
 async def _recorded_replica_id(kept: Path | str | None) -> str:
     async with Journal.open(kept or "memory://") as journal:
         store = journal.store
-        return replica_id_of(store) if isinstance(store, ReplicaStore) else ""
+        return replica_id_of(store) if store.can_replicate else ""

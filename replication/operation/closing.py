@@ -11,7 +11,7 @@ from contextlib import suppress
 import anyio
 
 from calliope.errors import JournalError
-from calliope.stores.replica_store import ReplicaStore, SharedReplicaStore
+from calliope.stores.store import Store
 from replication.keys.states.old_forgetting import NOTICE
 
 ANSWER_SECONDS = 2.0
@@ -20,9 +20,9 @@ ANSWER_SECONDS = 2.0
 _log = logging.getLogger("calliope.replication")
 
 
-async def is_available(store: ReplicaStore) -> bool:
+async def is_available(store: Store) -> bool:
     """Return whether the server of a store answers promptly; True for a store without a server."""
-    if not isinstance(store, SharedReplicaStore):
+    if not store.is_on_server:
         return True
     with anyio.move_on_after(ANSWER_SECONDS), suppress(JournalError):
         await store.load_state(NOTICE)  # any small state would do; each start reads this one too

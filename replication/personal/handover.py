@@ -16,7 +16,7 @@ from calliope.personal.key_store import KEY_ID_BYTES
 from calliope.shared_keys.events import NOWHERE, KeysWanted
 from calliope.shared_keys.ledger import Ledger
 from calliope.shared_keys.stream import KeyStream
-from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.store import Store
 from replication.personal.exchange import KeyExchange
 
 
@@ -34,7 +34,7 @@ class KeyHandover:
     def __init__(
         self,
         journal: Journal,
-        store: ReplicaStore,
+        store: Store,
         replica_id: str,
         former_ids: Collection[str],
         exchange: KeyExchange | None,

@@ -1,13 +1,13 @@
 """Chooses the log that a node writes after its start: the last one if the mark allows it, or else a new one."""
 
 from calliope.runtime.threads import run_in_thread
-from calliope.stores.replica_store import MarkedReplicaStore, ReplicaStore
+from calliope.stores.store import Store
 from calliope.stores.versioned import replica_of
 from replication.restarts.log_count import warn_of_new_log
 from replication.restarts.mark import Mark
 
 
-async def begin_log(store: ReplicaStore, mark: Mark, fresh_log_id: str) -> str:
+async def begin_log(store: Store, mark: Mark, fresh_log_id: str) -> str:
     """Make this process the node of a journal, and return the log that it writes.
 
     Args:
@@ -18,7 +18,7 @@ async def begin_log(store: ReplicaStore, mark: Mark, fresh_log_id: str) -> str:
     Raises:
         JournalError, OSError: the journal or the mark file cannot be written.
     """
-    if not isinstance(store, MarkedReplicaStore):
+    if not store.can_continue_log:
         return fresh_log_id
     log_id = store.log_id
     is_reached = await run_in_thread(mark.take, log_id, store.vector[log_id])

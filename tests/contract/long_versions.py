@@ -184,7 +184,7 @@ class LongVersionsContract:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(refused, store.append_replicated, request, following("berlin"))
                 mixed = [ReplicatedAppend(request, following("berlin"))]
-                tasks.start_soon(refused, store._append_mixed, "berlin~1", [operations()], mixed)
+                tasks.start_soon(refused, store.append_mixed, "berlin~1", [operations()], mixed)
                 tasks.start_soon(store.append, append_of("plain"))
             await store.receive([entry(COUNT + 1)])
             assert store.vector.to_dict() == {"rome~1": COUNT + 1}

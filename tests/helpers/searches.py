@@ -6,7 +6,7 @@ from secrets import token_hex
 
 from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.removing import RemovingStore
+from calliope.stores.store import Store
 from calliope.testing.everything import everything
 from calliope.testing.requests import PAYLOAD, append_of
 from calliope.testing.search_contract import backwards
@@ -43,7 +43,7 @@ async def check_searches(
         assert await backwards(store, selection) == selection.among(log)[::-1], selection
 
 
-async def live_a_day(store: RemovingStore, day: int, *, kept_days: int) -> None:
+async def live_a_day(store: Store, day: int, *, kept_days: int) -> None:
     """Write to a lasting stream and to a stream of the day, and remove what is too old."""
     for stream_id in ("lasting", f"day-{day}") * 2:
         await store.append(append_of(stream_id, tags=(f"day-{day}",), event_id=token_hex(8)))

@@ -13,7 +13,6 @@ from typing_extensions import TypeForm
 from calliope.errors import CorruptRecordError, UnreadableEventError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
-from calliope.stores.searching import SearchingStore
 
 E = TypeVar("E")
 
@@ -43,7 +42,7 @@ async def look_back(
         take: gets a record, and returns whether it needed it.
     """
     left, unneeded = RECORDS_PER_LOOKUP * len(missing), 0
-    can_search = isinstance(journal.store, SearchingStore)  # other stores read the events of all types
+    can_search = journal.store.can_search  # other stores read the events of all types
     if len(missing) <= _FEW or (until > left and not can_search):
         return
 

@@ -13,12 +13,12 @@ from calliope.domain.reacting.program import is_gone, this_program
 from calliope.errors import JournalClosedError
 from calliope.journal import Journal
 from calliope.retention.deleted import has_outbox
-from calliope.stores.memory.store import MemoryStore
 from calliope.stores.protocol import head_of
+from calliope.stores.store import Store
 
 _IN_MEMORY = " in the memory of "
 
-_in_memory: WeakValueDictionary[str, MemoryStore] = WeakValueDictionary()
+_in_memory: WeakValueDictionary[str, Store] = WeakValueDictionary()
 """The journals in the memory of this process that have had a relay, by their ids."""
 
 
@@ -32,7 +32,7 @@ async def state_for(table: Table, journal: Journal) -> State:
         # The database may be a backup from before its first relay, and then the journal may have its rows.
         await table.create_state(are_rows_new=not await has_outbox(journal.store))
     state, name = await table.state(), journal.id
-    if isinstance(journal.store, MemoryStore):
+    if journal.store.is_in_memory:
         _in_memory[journal.id], name = journal.store, f"{journal.id}{_IN_MEMORY}{this_program()}"
     if state.journal_id is None or await _has_ended(state.journal_id):
         await table.assign(name, state.journal_id or "")

@@ -16,7 +16,8 @@ from calliope.retention.replicated.segments import Placed, Segment
 from calliope.retention.replicated.whole_log import WholeLog, placed_in
 from calliope.retention.stream_ends import PAGE_RECORDS
 from calliope.stores.record import Selection, StoredRecord
-from calliope.stores.replica.archiving import ArchivedLog, ArchivingReplicaStore, archived_log
+from calliope.stores.replica.archiving import ArchivedLog, archived_log
+from calliope.stores.store import Store
 from calliope.stores.versioned import LogEntry, Versioned
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
@@ -38,7 +39,7 @@ class LogMover:
         log: as given.
     """
 
-    def __init__(self, store: ArchivingReplicaStore, log: WholeLog, held_by_all: Callable[[], VersionVector]) -> None:
+    def __init__(self, store: Store, log: WholeLog, held_by_all: Callable[[], VersionVector]) -> None:
         self.store = store
         self.log = log
         self._held_by_all = held_by_all

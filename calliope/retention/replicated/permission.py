@@ -6,25 +6,24 @@ from calliope.retention.archive import Archive
 from calliope.retention.ledger import ledger_of, may_be_removed
 from calliope.retention.replicated.mover import LogMover
 from calliope.retention.stream_ends import PAGE_RECORDS, records_left
-from calliope.stores.protocol import EventStore
 from calliope.stores.record import Selection
-from calliope.stores.replica.archiving import ArchivingReplicaStore
+from calliope.stores.store import Store
 
 NEVER_DELETED = "only plain streams can be deleted, or archived as a whole: other replicas may need its events"
 
 
-def obstacle(store: EventStore, mover: LogMover | None, target: Archive | None, *, whole_streams: bool) -> str:
+def obstacle(store: Store, mover: LogMover | None, target: Archive | None, *, whole_streams: bool) -> str:
     """Return why a call must leave all replicated streams alone; empty if it may archive them."""
     if target is None or whole_streams:
         return NEVER_DELETED
-    if not isinstance(store, ArchivingReplicaStore):
+    if not store.can_archive_replicated:
         return f"{type(store).__name__} cannot archive replicated streams"
     if mover is None or mover.log.archive_id != target.id:
         return "only its node can archive it, to the archive given to Node.open"
     return ""
 
 
-async def check_same_past(store: EventStore, archive: Archive) -> None:
+async def check_same_past(store: Store, archive: Archive) -> None:
     """Raise `ArchiveError` if an archive has events that the journal neither has nor knows to be there.
 
     A restored journal gives their positions to other events. Readers ignore the archive beyond the last position that
@@ -45,6 +44,6 @@ async def check_same_past(store: EventStore, archive: Archive) -> None:
                 )
 
 
-async def _last_archived(store: EventStore, archive: Archive) -> int:
+async def _last_archived(store: Store, archive: Archive) -> int:
     ledger = await ledger_of(store)
     return 0 if ledger is None else ledger.last_position_in(archive.id)

@@ -1,19 +1,15 @@
-"""`ArchivingReplicaStore`: what a store offers in addition so that a node can archive replicated events.
+"""`ArchivedLog`: which entries of replicated events a node has moved to its archive; see `Store.remove_event_entries`.
 
 Such an event is stored twice, as a row and in a log entry, and the two are removed separately. The vector, the floor
 and the versions of a stream's writers do not change: the replica still holds the events, in its archive.
 """
 
 from collections.abc import Mapping
-from typing import Protocol, runtime_checkable
 
 import msgspec
 
 from calliope.errors import CorruptRecordError
-from calliope.stores.removing import RemovingStore
 from calliope.stores.replica.log_batch import LogBatch, LogWrite
-from calliope.stores.replica_store import ReplicaStore
-from calliope.stores.searching import SearchingStore
 
 ARCHIVED_FACT = "archived"
 """The name of the fact that contains an `ArchivedLog`, in msgpack."""
@@ -57,26 +53,3 @@ def entry_removal(after: int, archived: ArchivedLog) -> LogWrite:
         log.remember(ARCHIVED_FACT, msgspec.msgpack.encode(archived))
 
     return LogWrite(write)
-
-
-@runtime_checkable
-class ArchivingReplicaStore(ReplicaStore, RemovingStore, SearchingStore, Protocol):
-    """A replica store that can remove both forms of replicated events. The pages of its log have `positions`."""
-
-    async def remove_replicated_events(self, stream_id: str, *, through: int) -> int:
-        """Remove the first rows of a replicated stream, as `remove_events` does for a plain one.
-
-        Raises:
-            StreamKindError: a plain stream has this id; nothing was removed.
-        """
-        ...
-
-    async def remove_event_entries(self, after: int, archived: ArchivedLog) -> None:
-        """Delete the entries of events from after a log position up to `archived.through`. Operations stay.
-
-        The same commit stores `archived` as a fact. By then the journal has a format that earlier releases refuse: they
-        would send peers a log without these entries. Only the node that holds the journal may call this.
-
-        An entry may stay if the store keeps it in one piece with entries that are still needed.
-        """
-        ...

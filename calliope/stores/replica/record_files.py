@@ -6,7 +6,6 @@ import re
 from pathlib import Path
 
 from calliope.runtime.threads import run_in_thread
-from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 
 ID = r"file-sha256-(?:0|[1-9][0-9]{0,14})-[0-9a-f]{64}"
@@ -57,7 +56,7 @@ async def note_folder(store: ReplicaStore, facts: dict[str, bytes], folder: Path
         await store.remember(FOLDER_FACT, None)
 
 
-async def noted_folder(store: EventStore) -> Path | None:
+async def noted_folder(store: ReplicaStore) -> Path | None:
     """Return the folder that the node of a journal was given, if any."""
-    noted = (await store.remembered()).get(FOLDER_FACT) if isinstance(store, ReplicaStore) else None
+    noted = (await store.remembered()).get(FOLDER_FACT)
     return None if noted is None else Path(os.fsdecode(noted))

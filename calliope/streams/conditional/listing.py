@@ -13,8 +13,7 @@ from contextlib import suppress
 import msgspec
 
 from calliope.errors import CorruptRecordError
-from calliope.stores.protocol import EventStore, StoredSnapshot
-from calliope.stores.read_only import ReadOnlyStore
+from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import Selection, StoredRecord, StoredType, encode_plain
 from calliope.streams.conditional.notes import Notes, if_possible
 from calliope.streams.conditional.untagged import NOTE_POSITIONS, PAGE_RECORDS
@@ -56,7 +55,7 @@ class Listing:
                 page = await self._reader.read_all(EVERYTHING, after=after, limit=limit)
             except CorruptRecordError:  # a query that needs the record raises this itself
                 if limit == 1:
-                    found |= await _names_in(self._reader)
+                    found |= {(name, ()) for name in await self._reader.journal_store.type_names()}
                     after += 1
                 limit = max(limit // 2, 1)
                 continue
@@ -73,7 +72,9 @@ class Listing:
             notes, anchor = await self._stored(), await self._notes.anchor(through)
             if anchor is not None and setbacks == len(self._reader.tail.setbacks):
                 notes[self._reader.archive_id] = through, anchor, sorted(lineages)
-                await self._reader.wrapped.save_snapshot(StoredSnapshot(LISTING_ID, 0, _TYPE, 0, encode_plain(notes)))
+                await self._reader.journal_store.save_snapshot(
+                    StoredSnapshot(LISTING_ID, 0, _TYPE, 0, encode_plain(notes))
+                )
 
     async def _recalled(self) -> tuple[int, set[Lineage]]:
         position, anchor, lineages = (await self._stored()).get(self._reader.archive_id, (0, b"", []))
@@ -85,10 +86,3 @@ class Listing:
     async def _stored(self) -> _Notes:
         found = await self._reader.load_snapshot(LISTING_ID, through=0)
         return {} if found is None or found.payload is None or found.type != _TYPE else _decode(found.payload)
-
-
-async def _names_in(store: EventStore) -> set[Lineage]:
-    """Return the types that a store lists itself. They include those of damaged records."""
-    while isinstance(store, ReadOnlyStore):
-        store = store.wrapped
-    return {(name, ()) for name in await store.type_names()} if hasattr(store, "type_names") else set()

@@ -85,7 +85,7 @@ class Notes:
     async def _add(self, new: Mapping[bytes, tuple[int, int, bytes]]) -> None:
         kept = [(key, note) for key, note in (await self._stored()).items() if key not in new]
         payload = encode_plain(dict([*kept, *new.items()][-NOTES_MAX:]))
-        await self._reader.wrapped.save_snapshot(StoredSnapshot(NOTES_ID, 0, _TYPE, 0, payload))
+        await self._reader.journal_store.save_snapshot(StoredSnapshot(NOTES_ID, 0, _TYPE, 0, payload))
 
     async def _stored(self) -> dict[bytes, tuple[int, int, bytes]]:
         found = await self._reader.load_snapshot(NOTES_ID, through=0)

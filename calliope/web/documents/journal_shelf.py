@@ -21,7 +21,6 @@ from calliope.retention.stamps import stamps_in
 from calliope.retention.stream_ends import PAGE_RECORDS, records_left
 from calliope.stores.protocol import AppendRequest, StoredSnapshot
 from calliope.stores.record import NewEvent, StoredRecord, StoredType, encode_plain
-from calliope.stores.removing import checked_removing
 from calliope.web.documents.errors import DocumentError
 from calliope.web.documents.shelf import DELETED, NOBODY, PRESENCE_SECONDS, STATE, Entry, OvertakenError, parts_of
 
@@ -112,7 +111,8 @@ class JournalShelf:
         except ExpectedVersionError:
             raise OvertakenError from None
         if through:
-            store = checked_removing(self._store)
+            store = self._store
+            store.check_can_remove()
             # The ledger gets no gap, as for its own old events: a reader of the journal lacks nothing without them.
             # It needs a new event, so that a projection whose place is among them knows why that event is gone.
             leaving = await stamps_in(store, list_id, through)

@@ -16,7 +16,7 @@ from calliope.journal import Journal
 from calliope.retention.replicated.whole_log import WholeLog
 from calliope.runtime.system import monotonic
 from calliope.stores.replica.archiving import archived_log
-from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.store import Store
 from calliope.stores.versioned import UNKNOWN, LogEntry, replica_of
 from crdts import VersionVector
 from replication.core.forks.checksums import Checksums, each_checksum
@@ -39,7 +39,7 @@ class Side:
         replica_id: its replica.
     """
 
-    def __init__(self, name: str, journal: Journal, store: ReplicaStore, facts: Mapping[str, bytes]) -> None:
+    def __init__(self, name: str, journal: Journal, store: Store, facts: Mapping[str, bytes]) -> None:
         self.name, self.journal, self.store, self.facts = name, journal, store, facts
         self.vector, self.floor = store.vector, store.floor
         self.replica_id = replica_of(store.log_id)
@@ -51,7 +51,7 @@ class Side:
     async def of(cls, name: str, journal: Journal) -> Self:
         """Return the side of a journal, or raise `JournalFormatError` if it is no replica."""
         store = journal.store
-        if not isinstance(store, ReplicaStore) or not store.log_id:
+        if not store.can_replicate or not store.log_id:
             raise JournalFormatError(f"the {name} journal belongs to no replica: no node has run on it")
         side = cls(name, journal, store, await store.remembered())
         await side.keys.reach()

@@ -10,7 +10,7 @@ it. So it is concurrent to what only the kept side has, and the conflict policy 
 import os
 from collections import defaultdict
 from hashlib import blake2b
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 import msgspec
 
@@ -18,7 +18,7 @@ from calliope.errors import StreamKindError
 from calliope.personal.payloads import is_sealed
 from calliope.shared_keys.stream import STREAM_ID as KEY_STREAM
 from calliope.shared_keys.stream import WRITER_PREFIX
-from calliope.stores.protocol import AppendRequest, EventStore
+from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import Attributes, NewEvent, StoredType, decode_plain
 from calliope.stores.replica_store import Writing
 from calliope.stores.versioned import Item, Versioned
@@ -77,7 +77,7 @@ class LostEvents:
         """Write the requests that can be written."""
         store, token = self._kept.store, os.urandom(8)
         if any(finding.outcome == "writable" for finding in self.findings):  # they keep their times
-            await begin_epoch(cast(EventStore, store))
+            await begin_epoch(store)
         for change, event_id, finding in self._requests:
             if finding.outcome != "writable":
                 continue

@@ -8,7 +8,6 @@ from aiohttp import web
 from calliope.inspection.lag_search import LagSearch
 from calliope.inspection.process_list import ProcessList
 from calliope.journal import Journal
-from calliope.stores.faults import faults_of
 from replication.http_api.access import PAGE, PAGE_FILES
 from replication.http_api.answers import RefusedRequestError, answer
 from replication.http_api.node_key import NODE
@@ -90,7 +89,7 @@ async def show_about(request: web.Request) -> web.Response:
         "duplicate_ids": node.duplicate_ids if node is not None and sees_all else [],
         "forks": node.forks if node is not None and sees_all else [],
         "homes": node._site_keeper.reports if node is not None and sees_all else [],  # noqa: SLF001 - not for users
-        "fault": str(faults_of(journal.store)),
+        "fault": str(journal.store.disk_faults()),
         "head": await journal.head(),
         "replica_id": None if node is None else node.replica_id,
         "allow_changes": request.app[SETTINGS].allow_changes and request[RIGHTS].includes("manage"),

@@ -6,7 +6,7 @@ from pathlib import Path
 from calliope.journal import Journal
 from calliope.runtime.threads import run_in_thread
 from calliope.stores.replica.record_files import files_in
-from calliope.stores.replica_store import ReplicaStore, StoredState
+from calliope.stores.replica_store import StoredState
 from replication.engine.files.file import find_ids
 from replication.engine.files.references import references_in
 from replication.keys.key_space import KeySpace
@@ -29,7 +29,7 @@ async def count_missing_files(journal: Journal, folders: Sequence[Path]) -> int:
     Raises:
         JournalError: the journal cannot be read.
     """
-    if not isinstance(journal.store, ReplicaStore):
+    if not journal.store.can_replicate:
         return 0
     records = _RecordsWithFiles(journal.store, journal.now() / 1e6, values=True, records=True)
     used = set[str]()

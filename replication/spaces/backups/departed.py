@@ -4,11 +4,9 @@ A device that has left may have been wiped. If no other device had received its 
 """
 
 import logging
-from typing import cast
 
 from calliope.journal import Journal
 from calliope.runtime.threads import run_in_thread
-from calliope.stores.replica_store import ReplicaStore
 from crdts import VersionVector
 from replication.spaces.registry import Registry
 from replication.spaces.tables import DeviceRow
@@ -23,7 +21,7 @@ async def warn_of_departed(registry: Registry, space_id: str, name: str) -> None
     file, held = registry.folder.journal(space_id), VersionVector()
     if gone and await run_in_thread(file.exists):
         async with Journal.open(file, read_only=True) as journal:
-            held = cast(ReplicaStore, journal.store).vector
+            held = journal.store.vector
     if names := [device.name for device in gone if not held.descends(device.counted)]:
         _log.warning(
             "the restored journal of %s lacks writes of devices that have left or were revoked: %.500s. Only a device"

@@ -10,7 +10,6 @@ was written after the person returned.
 import logging
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import cast
 
 from calliope.copying.manifest import JOURNAL
 from calliope.errors import CalliopeError
@@ -21,7 +20,6 @@ from calliope.runtime.threads import run_in_thread
 from calliope.shared_keys.events import PeopleForgotten
 from calliope.shared_keys.forgotten import Forgotten
 from calliope.shared_keys.stream import KeyStream
-from calliope.stores.replica_store import ReplicaStore
 from replication.spaces.folder import Folder
 from replication.spaces.nodes import HUB_ID
 
@@ -66,7 +64,7 @@ class _Known:
 
 
 def _stream_of(journal: Journal) -> KeyStream:
-    return KeyStream(cast(ReplicaStore, journal.store), journal.now)
+    return KeyStream(journal.store, journal.now)
 
 
 def _destroyed(file: Path) -> set[bytes]:

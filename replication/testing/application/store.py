@@ -46,7 +46,7 @@ class ObservedStore(MemoryStore):
     append_jointly = _observed(MemoryStore.append_jointly, "local")
     append_replicated = _observed(MemoryStore.append_replicated, "replicated")
     append_operations = _observed(MemoryStore.append_operations, "replicated")
-    _append_mixed = _observed(MemoryStore._append_mixed, "replicated")  # noqa: SLF001 - of the base class
+    append_mixed = _observed(MemoryStore.append_mixed, "replicated")
 
     async def save_snapshot(self, snapshot: StoredSnapshot) -> None:
         """Save a snapshot. Only an offset counts as a commit: caches and leases are no work of the application."""

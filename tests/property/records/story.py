@@ -117,7 +117,7 @@ class RecordStory(Story):
 
     def _observe_writes(self, patch: pytest.MonkeyPatch) -> None:
         """Tell the model of interrupted transactions, and of swept edits, which no longer merge into an insertion."""
-        update, append, append_mixed = Replicator.update, MemoryStore.append_operations, MemoryStore._append_mixed
+        update, append, append_mixed = Replicator.update, MemoryStore.append_operations, MemoryStore.append_mixed
 
         async def sweep(replicator, key, kind, function):
             def observed(value):
@@ -145,7 +145,7 @@ class RecordStory(Story):
 
         patch.setattr(Replicator, "update", sweep)
         patch.setattr(MemoryStore, "append_operations", numbered)
-        patch.setattr(MemoryStore, "_append_mixed", numbered_mixed)
+        patch.setattr(MemoryStore, "append_mixed", numbered_mixed)
 
     async def tell(self) -> None:
         weights = {self.insert: 2, self.edit: 12, self.edit_slowly: 2, self.submit_form: 2, self.delete: 1}

@@ -7,8 +7,7 @@ import pytest
 
 from calliope import Journal
 from calliope.stores.memory import MemoryStore
-from calliope.stores.read_only import read_only_store
-from calliope.stores.searching import SearchingStore
+from calliope.stores.read_only import ReadOnlyStore
 
 pytestmark = pytest.mark.anyio
 
@@ -74,8 +73,8 @@ async def test_a_time_needs_a_time_zone(journal):
 
 
 async def test_a_read_only_journal_searches_backwards_as_its_store_does(journal):
-    store = read_only_store(journal.store, "sensors.db")
-    assert isinstance(store, SearchingStore) == isinstance(journal.store, SearchingStore)
+    store = ReadOnlyStore(journal.store, "sensors.db")
+    assert store.can_search == journal.store.can_search
 
     async def open_store():
         return store

@@ -1,0 +1,75 @@
+"""`as_store`: turns a user's `EventStore` into a `Store`. Only this module looks for a store's members by their names.
+
+The adapter is a subclass of `Store` that is made for one store. It forwards each member that this store has, and
+inherits the default of each other one. It has the name of the user's class, so that errors name that class. Forwarding
+is a property, so a call goes straight to the user's method, also to one that was replaced after the opening.
+"""
+
+import sys
+from inspect import getattr_static
+from operator import attrgetter
+from typing import Any
+
+from calliope.stores.protocol import EventStore
+from calliope.stores.replica_store import ReplicaStore
+from calliope.stores.store import Standby, Store
+
+REQUIRED = [
+    name
+    for protocol in (EventStore, ReplicaStore)
+    for name in (*vars(protocol), *protocol.__annotations__)
+    if not name.startswith("_")
+]
+"""The members without a default. If the store lacks one, its use raises `AttributeError`."""
+
+ABILITIES = """
+    append_in_order append_jointly begin_node delete_stream held read_backwards remove_event_entries
+    remove_events remove_replicated_events request restore take_id
+"""
+"""The optional methods that count if a check against a runtime protocol would find them."""
+
+DETAILS = """
+    append_mixed check_snapshots disk_faults first_log_id is_new_copy locate_journal mark_place place position_step
+    reconnections snapshot_ids_with type_names
+"""
+"""The optional members that count however the store provides them."""
+
+# From Python 3.12 on, `isinstance(store, ReplicaStore)` ignores `__getattr__`, and the abilities follow that rule.
+# Otherwise a wrapper that overrides only `append` would miss the events that go through `append_jointly`.
+_find_ability = getattr_static if sys.version_info >= (3, 12) else getattr
+
+
+def as_store(own: EventStore) -> Store:
+    """Return a `Store` unchanged, and any other store in an adapter that adds the defaults."""
+    if isinstance(own, Store):
+        return own
+    abilities = [name for name in ABILITIES.split() if _find_ability(own, name, None) is not None]
+    optional = [name for name in (*abilities, *DETAILS.split()) if _is_provided(own, name)]
+    members = {name: _forwarded(name) for name in (*REQUIRED, *optional)}
+    adapter: Store = type(type(own).__name__, (_Adapter, Store), members)(own)
+    adapter.can_replicate = isinstance(own, ReplicaStore)
+    if isinstance(standby := getattr(own, "standby", None), Standby):
+        adapter.standby = standby
+    return adapter
+
+
+class _Adapter:
+    def __init__(self, own: EventStore) -> None:
+        self._own = own
+
+    def __getattr__(self, name: str) -> Any:
+        """Let a program reach the further members of its store through `journal.store`."""
+        return getattr(object.__getattribute__(self, "_own"), name)
+
+    def locate_journal(self) -> object:
+        return self._own
+
+
+def _is_provided(own: EventStore, name: str) -> bool:
+    """Return whether a store has a member, apart from the defaults that a wrapper gets from a store of ours."""
+    member = getattr(own, name, None)
+    return member is not None and getattr(member, "__func__", None) is not vars(Store)[name]
+
+
+def _forwarded(name: str) -> property:
+    return property(attrgetter(f"_own.{name}"), lambda adapter, value: setattr(adapter._own, name, value))  # noqa: SLF001

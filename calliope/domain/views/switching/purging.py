@@ -11,6 +11,7 @@ from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine
 
+from calliope.domain.views.engines.autovacuum import hold_off_autovacuum
 from calliope.domain.views.engines.engine import quoted, run_sql, sqlite_engine, transaction
 from calliope.domain.views.engines.waiting import LOCK_NOT_AVAILABLE
 from calliope.domain.views.switching.postgres_switch import WAIT_MILLISECONDS
@@ -21,16 +22,22 @@ from calliope.stores.postgres.client.outages import sqlstate_of
 READERS_SECONDS = 2.0
 """How long one attempt waits for transactions that can still read the deleted rows."""
 
+ANALYSIS_SECONDS = 30.0
+"""How long it waits for an automatic ANALYZE, which keeps deleted rows like a reader. It reads only a sample."""
+
 _LOOK_SECONDS = 0.05
 
 _FULL_TEXT = re.compile(r"CREATE\s+VIRTUAL\s+TABLE\b.*?\bUSING\s+fts[345]\b", re.IGNORECASE | re.DOTALL)
 
 _NEXT_TRANSACTION = text("SELECT CAST(CAST(pg_snapshot_xmax(pg_current_snapshot()) AS xid) AS text)")
+# A running VACUUM keeps no rows. Autovacuum is known by having no role: ordinary roles cannot see its `backend_type`.
 _OLDER = text(
-    "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
-    " AND backend_type IS DISTINCT FROM 'autovacuum worker'"
-    " AND age(backend_xmin) > age(CAST(CAST(:next AS text) AS xid)) LIMIT 1"  # asyncpg takes no text for an xid
+    "SELECT bool_and(usesysid IS NULL) FROM pg_stat_activity WHERE datname = current_database()"
+    " AND pid <> pg_backend_pid() AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)"
+    " AND age(backend_xmin) > age(CAST(CAST(:next AS text) AS xid))"  # asyncpg takes no text for an xid
 )
+"""Whether only autovacuum can still read the deleted rows; NULL if no session can."""
+
 _OWNED = text(
     "SELECT oid::regclass::text AS name, pg_has_role(relowner, 'USAGE') AS is_owner FROM pg_class"
     " WHERE oid IN (to_regclass(quote_ident(:name)), to_regclass(:qualified))"
@@ -117,6 +124,7 @@ async def _refresh(engine: AsyncEngine, name: str, *, is_owner: bool) -> None:
         )
     try:
         async with transaction(engine) as connection:
+            await hold_off_autovacuum(connection, [name])
             await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")  # new readers queue meanwhile
             await run_sql(connection, f"REFRESH MATERIALIZED VIEW {name}")
             await run_sql(connection, f"ANALYZE {name}")
@@ -157,16 +165,18 @@ async def _empty_log(driver: Any) -> None:
 
 
 async def _wait_for_readers(connection: AsyncConnection) -> None:
-    following, deadline = (await connection.execute(_NEXT_TRANSACTION)).scalar(), anyio.current_time() + READERS_SECONDS
-    while (await connection.execute(_OLDER, {"next": following})).first() is not None:
-        if anyio.current_time() > deadline:
-            raise TimeoutError("cannot vacuum deleted rows while a long transaction can still read them")
+    following, began = await connection.scalar(_NEXT_TRANSACTION), anyio.current_time()
+    while (is_automatic := await connection.scalar(_OLDER, {"next": following})) is not None:
+        if anyio.current_time() - began > (ANALYSIS_SECONDS if is_automatic else READERS_SECONDS):
+            reader = "an automatic ANALYZE" if is_automatic else "a long transaction"
+            raise TimeoutError(f"cannot vacuum deleted rows while {reader} can still read them")
         await anyio.sleep(_LOOK_SECONDS)
 
 
 async def _forget_samples(connection: AsyncConnection, table: str) -> None:
     """Delete the statistics of an empty table, which ANALYZE leaves alone. Setting the same type again does that."""
     if (await run_sql(connection, f"SELECT 1 FROM {table} LIMIT 1")).first() is None:
+        await hold_off_autovacuum(connection, [table])
         await run_sql(connection, f"SET LOCAL lock_timeout = {WAIT_MILLISECONDS}")
         for column, kind in (await connection.execute(_SAMPLED, {"table": table})).all():
             await run_sql(connection, f"ALTER TABLE {table} ALTER COLUMN {column} TYPE {kind}")

@@ -28,6 +28,7 @@ from calliope.testing.requests import append_of
 from tests.helpers.counting_proxy import counting_proxy
 from tests.helpers.pgbouncer import pgbouncer
 from tests.helpers.postgres import own_server, url_of_schema
+from tests.helpers.switchboard import switchboard
 from tests.helpers.waiting import until
 from tests.integration.postgres import statements
 from tests.integration.postgres.databases import database
@@ -95,6 +96,22 @@ async def test_writers_get_the_lock_in_the_order_in_which_they_asked(url, patien
         await waiters(url, 0)
         await workers[0].append(append_of("last"))
         assert await stream_ids(workers[0]) == [*[f"s{number}" for number in range(8)], "last"]
+
+
+async def test_an_unknown_outcome_behind_the_writers_own_lost_session_does_not_deny_the_write(impatient):
+    outcomes = []
+    with own_server() as server, switchboard(f"{server.folder}/.s.PGSQL.5432") as proxy:
+        async with stores(f"postgresql://postgres@{proxy.address}/postgres?timeout=1") as (store,):
+            await store.append(append_of("first"))
+            with absent_standby(server.url):
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(outcome_of, store.append(append_of("second")), outcomes)
+                    await until(lambda: waiting_for_standby(server.url))
+                    proxy.drop_connections()
+            await until(lambda: not waiting_for_standby(server.url))
+            assert await stream_ids(store) == ["first", "second"]
+    assert "it is unknown whether the request was written" in str(outcomes[0])
+    assert "nothing was written" not in str(outcomes[0])
 
 
 @pytest.mark.parametrize("group_commit", ["no", "yes"])

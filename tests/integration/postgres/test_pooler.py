@@ -1,5 +1,7 @@
 """Journals and keys behind a real PgBouncer, which lends another session for each transaction."""
 
+import select
+import socket
 from collections.abc import Iterator
 from contextlib import aclosing
 
@@ -192,3 +194,25 @@ def has_recovered(url: str) -> bool:
         return in_each_session(url, 1, "SELECT pg_last_wal_replay_lsn()") != [[(None,)]]
     except psycopg.OperationalError:
         return False
+
+
+async def test_a_read_is_repeated_if_both_the_server_and_the_pooler_report_the_end_of_its_session(
+    postgres_url: str, pooled: str
+) -> None:
+    attempts = []
+
+    def read(reader) -> int:
+        attempts.append(connection := reader.connection)
+        with connection.beginning():
+            session = connection.execute("SELECT pg_backend_pid()")
+        if len(attempts) == 1:
+            with psycopg.connect(postgres_url) as operator:
+                operator.execute("SELECT pg_terminate_backend(%s, 30000)", session.fetchone())
+            with socket.socket(fileno=socket.dup(connection.fileno())) as peeking:  # both reports must have arrived
+                block_until(lambda: select.select([peeking], [], [], 0)[0])
+                block_until(lambda: peeking.recv(4096, socket.MSG_PEEK).count(b"SFATAL") == 2)
+        connection.commit()
+        return len(attempts)
+
+    async with aclosing(await PostgresStore.open(url_of_schema(pooled, new_schema()))) as store:
+        assert await store._read(read) == 2

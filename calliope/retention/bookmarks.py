@@ -22,6 +22,7 @@ from calliope.stores.protocol import head_of
 from calliope.stores.record import Selection
 from calliope.streams.cursors import JournalCursor
 from calliope.streams.epochs import bookmark_of
+from calliope.streams.reading import read_for
 
 R = TypeVar("R", bound=RecordedEvent[Any])
 
@@ -84,7 +85,7 @@ class _CheckedInlet(Generic[R]):
 
     async def _pull(self, limit: int) -> tuple[Sequence[R], Bookmark]:
         if self._checked_setbacks != (setbacks := len(self._reader.tail.setbacks)):
-            await self._check()
+            await read_for(self._upstream, self._check)
             await self._upstream.aclose()  # what it has read ahead may be lost
             self._cursor = JournalCursor(self._reader, self._cursor.selection, self._seen.number)
             self._upstream, self._checked_setbacks = self._inlet_of(self._cursor), setbacks
@@ -92,7 +93,8 @@ class _CheckedInlet(Generic[R]):
             return chunk, self._seen
         # Only a page can lack removed events; records from the tail are complete. So the head of the last page is
         # enough, and a query that has caught up never asks the store for removals.
-        return chunk, await _bookmark(self._reader, chunk[-1], self._cursor.head, setbacks)
+        find_bookmark = partial(_bookmark, self._reader, chunk[-1], self._cursor.head, setbacks)
+        return chunk, await read_for(self._upstream, find_bookmark)
 
     async def _check(self) -> None:
         seen = self._seen

@@ -7,6 +7,10 @@ RETRY_SECONDS = (0.01, 0.02, 0.05, 0.1, 0.2, 0.5)
 """The pauses before a request is repeated; the last one repeats."""
 
 
+class UnavailableError(Exception):
+    """The cause of a `StorageError` if a server has not answered, so that the same call may succeed later."""
+
+
 class Pauses:
     """The pauses between attempts, and the time without progress after which to give up.
 

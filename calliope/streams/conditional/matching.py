@@ -24,6 +24,7 @@ from calliope.streams.conditional.untagged import PAGE_RECORDS, Untagged, decode
 from calliope.streams.conditional.whole_journal import WholeJournal
 from calliope.streams.decoding import UNDECODED
 from calliope.streams.epochs import bookmark_of
+from calliope.streams.outlasting import outlasting
 from calliope.streams.reading import end_before, stored_source
 
 T = TypeVar("T")
@@ -126,11 +127,15 @@ class Matcher:
                 raise ConditionFailedError(found, bookmark.number) from None
         return number, len(setbacks)
 
-    def checking(self, after: int, selection: Selection, records: Source[T]) -> Source[T]:
+    def checking(self, after: int, selection: Selection, records: Source[T], *, is_live: bool = False) -> Source[T]:
         """Return the records of a selection. They fail if `after` is from a read before a restore."""
         if not isinstance(after, Position):
             return records
-        return Source.single(after).map_async(partial(self._check_position, selection), 1).flat_map(lambda _: records)
+        check = partial(self._check_position, selection, after)
+        checked = Source.single(after).map_async(
+            lambda _: outlasting(self._reader.tail, check) if is_live else check(), 1
+        )
+        return checked.flat_map(lambda _: records)
 
     async def _check_position(self, selection: Selection, after: Position) -> None:
         last = after.bookmark

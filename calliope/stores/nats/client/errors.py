@@ -8,6 +8,7 @@ from copy import copy
 import msgspec
 
 from calliope.errors import CalliopeError, JournalFormatError, StorageError, StorageFullError
+from calliope.stores.retry import UnavailableError
 
 WRONG_LAST_SEQUENCE = frozenset({10071, 10164})
 """The last message on the subject is not the expected one, or another message is just being stored there."""
@@ -47,7 +48,7 @@ class ServerError(msgspec.Struct, frozen=True):
         return f"{self.description} ({self.err_code or self.code})"
 
 
-class NoAnswerError(Exception):
+class NoAnswerError(UnavailableError):
     """No server answered in time.
 
     Attributes:

@@ -1,6 +1,6 @@
-"""Stores keep the records of a journal. `protocol.py` says what a store must do, `opening.py` chooses one for a URL.
+"""Stores keep the records of a journal. `store.py` says all that the library asks of one, `opening.py` chooses one.
 
-Start reading at `protocol.py`, then `memory/store.py`, the store that needs no database.
+Start reading at `protocol.py` and `store.py`, then `memory/store.py`, the store that needs no database.
 """
 
 from crdts.support.on_demand import offer as _offer

@@ -1,4 +1,4 @@
-"""`EventStore`: the protocol that every store implements. Read it to write a store of your own.
+"""`EventStore`: the methods that every store must have. `Store`, in `store.py`, adds all that is optional.
 
 A store keeps records in one order, their `position`, and returns them in that order. It handles bytes, never classes.
 Test a new store with `calliope.testing.EventStoreContract`, which checks everything that the rest of the library
@@ -17,13 +17,14 @@ from typing import Protocol
 import msgspec
 
 from calliope.stores.record import NewEvent, Selection, StoredRecord, StoredType, StreamKind
-from calliope.stores.run import Run
+from calliope.stores.run import RecordRun, Run
 from calliope.stores.tail import Tail
 
 __all__ = [
     "AppendRequest",
     "EventStore",
     "Page",
+    "RecordRun",
     "StoredSnapshot",
     "StreamKind",
     "StreamSummary",
@@ -44,7 +45,7 @@ class AppendRequest(msgspec.Struct, frozen=True, gc=False):
         event_id: identifies the request, so that a repetition is not written again. The attributes of the first event
             contain it too.
         starts_after: if the stream has no events, its first event gets the next sequence number. An archive uses this
-            for a stream whose earlier events are elsewhere. Only a `RemovingStore` supports other values than 0.
+            for a stream whose earlier events are elsewhere. Only a store that can remove events supports more than 0.
     """
 
     stream_id: str
@@ -61,8 +62,8 @@ class Page:
     """A part of the requested records, read at one moment.
 
     Attributes:
-        run: the records, in order. Fewer than `limit`, or none, do not mean the end: see `complete`. They keep the form
-            in which they were read until `records` or their decoded payloads are needed.
+        run: the records, in order; `RecordRun` makes it from a list. Fewer than `limit`, or none, do not mean the end:
+            see `complete`. They keep the form in which they were read until `records` or their payloads are needed.
         through: every matching record up to this position has now been read.
         head: the journal's highest position at that moment.
         is_id_unused: no stream of any kind had the requested id at that moment. A store need not set this; it saves
@@ -162,7 +163,7 @@ class EventStore(Protocol):
 
         Raises:
             CorruptRecordError: the first record is damaged. If a later one is, the page ends before it.
-            EventsRemovedError: the events after `after` were removed; see `RemovingStore`.
+            EventsRemovedError: the events after `after` were removed; see `Store.remove_events`.
         """
         ...
 

@@ -23,16 +23,7 @@ from calliope.stores.versioned import LogEntry, Versioned
 from crdts import VersionVector
 from crdts.causality.version_vector import NOTHING_SEEN
 
-__all__ = [
-    "ABSENT",
-    "CONCURRENT_RECORDS_MAX",
-    "CONCURRENT_SCAN_MAX",
-    "Appended",
-    "LogPage",
-    "ReplicaStore",
-    "StoredState",
-    "Writing",
-]
+__all__ = ["Appended", "LogPage", "ReplicaStore", "StoredState", "Writing"]
 
 CONCURRENT_RECORDS_MAX = 1_024
 """The maximum number of concurrent records in one reply to a writer."""

@@ -33,6 +33,8 @@ from calliope.stores.rows.restoring import KeptRequest
 from calliope.stores.searching import BackwardPage
 from calliope.stores.versioned import Versioned
 
+__all__ = ["Store"]
+
 Watch = Callable[[], Coroutine[Any, Any, None]]
 """Watches a node's hold on its journal; see `Store.held`."""
 

@@ -23,7 +23,7 @@ from calliope.runtime.setbacks import Setbacks
 from calliope.stores.match_waits import MatchWait, MatchWaits
 from calliope.stores.record import NO_ATTRIBUTES, Selection, StoredRecord, memory_of
 
-__all__ = ["TAIL_BYTES_MAX", "TAIL_RECORDS_MAX", "Tail"]
+__all__ = ["Tail"]
 
 TAIL_RECORDS_MAX = 16_384
 """The maximum number of records in the tail; slower readers read pages. It equals the number of callers that can share

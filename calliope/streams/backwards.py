@@ -34,7 +34,7 @@ def backward_source(store: Store, selection: Selection, until: int | None, decod
 
 
 async def page_backwards(store: Store, selection: Selection, *, until: int, limit: int) -> BackwardPage:
-    """Return matching records up to a position, the newest first; see `SearchingStore.read_backwards`."""
+    """Return matching records up to a position, the newest first; see `Store.read_backwards`."""
     if store.can_search:
         return await store.read_backwards(selection, before=min(until + 1, POSITION_MAX), limit=limit)
     # Other stores only read forwards: read ever longer spans of positions, each before the last one.

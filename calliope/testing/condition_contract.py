@@ -71,7 +71,7 @@ EARLIER = (
 
 
 class ConditionalStoreContract:
-    """Tests the additional promises of `ConditionalStore`; inherit from it together with `EventStoreContract`."""
+    """Tests the promises of `Store.append_jointly`; inherit from it together with `EventStoreContract`."""
 
     pytestmark = pytest.mark.anyio
 

@@ -50,7 +50,7 @@ class DurableEventStoreContract(DurableContract, EventStoreContract):
 
 
 class RemovingStoreContract(RemovalContract):
-    """Tests the additional promises of `RemovingStore`; inherit from it together with `EventStoreContract`."""
+    """Tests `Store.remove_events` and `Store.delete_stream`; inherit from it together with `EventStoreContract`."""
 
     pytestmark = pytest.mark.anyio
 

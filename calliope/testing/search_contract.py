@@ -61,7 +61,7 @@ async def _written(store: EventStore) -> list[StoredRecord]:
 
 
 class SearchingStoreContract:
-    """Tests the additional promises of `SearchingStore`; inherit from it together with `EventStoreContract`."""
+    """Tests the promises of `Store.read_backwards`; inherit from it together with `EventStoreContract`."""
 
     pytestmark = pytest.mark.anyio
 

@@ -14,9 +14,7 @@ pytestmark = pytest.mark.slow
 
 INCOMPLETE = """
     calliope.event calliope.event_log.reading calliope.limits calliope.payload calliope.synchronous calliope.telemetry
-    calliope.stores.conditions calliope.stores.nats calliope.stores.postgres calliope.stores.protocol
-    calliope.stores.record calliope.stores.removing calliope.stores.replica_store calliope.stores.searching
-    calliope.stores.sqlite calliope.stores.tail crdts.counters replication.errors replication.http_api.page.settings
+    crdts.counters replication.errors replication.http_api.page.settings
     replication.http_api.server replication.testing.transport_contract replication.transports.memory
     replication.transports.protocol replication.transports.websocket
 """

@@ -99,7 +99,7 @@ class MemoryLog:
         self.state = self.state.forgetting(through, VersionVector(floor))
 
     def remove_events(self, after: int, archived: ArchivedLog) -> None:
-        """Delete archived entries; see `ArchivingReplicaStore.remove_event_entries`."""
+        """Delete archived entries; see `Store.remove_event_entries`."""
         for index, entry in enumerate(self._entries[after : archived.through], after):
             if entry is not None and entry.kind == "events":
                 self._entries[index] = None

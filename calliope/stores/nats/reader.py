@@ -100,7 +100,7 @@ class NatsReader:
         return page
 
     async def backward_page(self, selection: Selection, before: int, limit: int) -> BackwardPage:
-        """Return records of all streams, the newest first; see `SearchingStore.read_backwards`."""
+        """Return records of all streams, the newest first; see `Store.read_backwards`."""
         subject = await self._filter(selection)
         await self._log.confirm()
         high = min(sequence_of(max(before - 1, 0)), (await self._log.info()).state.last_seq)

@@ -42,7 +42,7 @@ class NatsRemover:
         self._turns = asyncio.Semaphore(STEPS_TOGETHER_MAX)
 
     async def remove(self, stream_id: str, through: int, kind: StreamKind = "plain") -> int | None:
-        """Remove the next events of a stream; see `RemovingStore.remove_events`."""
+        """Remove the next events of a stream; see `Store.remove_events`."""
         async with self._turns:
             noted, last = await self._looked_up(stream_id, kind)
             if last is None:
@@ -56,7 +56,7 @@ class NatsRemover:
             return superfluous[-1].body.last if is_done else None
 
     async def delete(self, stream_id: str, last_position: int) -> bool | None:
-        """Delete the next part of a stream; see `RemovingStore.delete_stream`."""
+        """Delete the next part of a stream; see `Store.delete_stream`."""
         async with self._turns:
             noted, last = await self._looked_up(stream_id, "plain")
             if last is None:

@@ -79,7 +79,7 @@ class _Plan:
 
 
 class NatsRestorer:
-    """Does the work of `RestorableStore.restore`. Used in the store's thread."""
+    """Does the work of `Store.restore`. Used in the store's thread."""
 
     def __init__(self, publisher: Publisher, events: NatsEvents, subjects: NatsSubjects, claims: Claims) -> None:
         self._publisher = publisher

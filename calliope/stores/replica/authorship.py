@@ -21,7 +21,7 @@ class Authorship:
     """Chooses the log of one open store. Only the thread that commits uses it, until the store is closed.
 
     Attributes:
-        raise_mark: set if this process runs the node; see `MarkedReplicaStore.begin_node`.
+        raise_mark: set if this process runs the node; see `Store.begin_node`.
     """
 
     def __init__(self) -> None:

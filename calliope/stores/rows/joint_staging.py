@@ -79,7 +79,7 @@ class JointStaging(Generic[S, R]):
         self._listed_through: dict[Listed, int] = {}
 
     def stage(self, request: JointAppend) -> list[list[StoredRecord]]:
-        """Check all parts and the condition, then stage all parts; see `ConditionalStore.append_jointly`."""
+        """Check all parts and the condition, then stage all parts; see `Store.append_jointly`."""
         tables, staged, parts = self._tables, self._staged, request.parts
         streams = {part.stream_id: tables.stream(part.stream_id, "plain") for part in parts}
         if parts[0].event_id is not None:

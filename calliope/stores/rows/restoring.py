@@ -1,4 +1,4 @@
-"""Checks the requests of `RestorableStore.restore`, and stages them for SQLite and PostgreSQL in one transaction."""
+"""Checks the requests of `Store.restore`, and stages them for SQLite and PostgreSQL in one transaction."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple, Protocol, TypeVar
@@ -24,7 +24,7 @@ class KeptRequest(NamedTuple):
 
 
 class Restore(NamedTuple):
-    """A request to the writer: the argument of `RestorableStore.restore`."""
+    """A request to the writer: the argument of `Store.restore`."""
 
     requests: Sequence[KeptRequest]
 
@@ -45,7 +45,7 @@ R = TypeVar("R", bound=RestoredRows)
 
 
 def check_kept(requests: Sequence[KeptRequest], head: int, version_of: Callable[[str], int]) -> None:
-    """Raise the errors of `RestorableStore.restore` for a journal with this highest position and these versions."""
+    """Raise the errors of `Store.restore` for a journal with this highest position and these versions."""
     versions: dict[str, int] = {}
     for records, _ in requests:
         stream_id, before = records[0].stream_id, records[0].sequence_number - 1
@@ -64,7 +64,7 @@ def stage_restored(tables: EventTables[S, R], restore: Restore, staged: R) -> No
     """Check all requests, then stage their rows.
 
     Raises:
-        ExpectedVersionError, StreamKindError, ValueError: as in `RestorableStore.restore`.
+        ExpectedVersionError, StreamKindError, ValueError: as in `Store.restore`.
     """
 
     def version_of(stream_id: str) -> int:

@@ -19,7 +19,7 @@ async def warn_of_departed(registry: Registry, space_id: str, name: str) -> None
     query = "SELECT * FROM devices WHERE space = ? AND fence IS NOT NULL ORDER BY name"
     gone = [DeviceRow(*values) for values in await registry.tables.rows(query, space_id)]
     file, held = registry.folder.journal(space_id), VersionVector()
-    if gone and await run_in_thread(file.exists):
+    if len(gone) > 0 and await run_in_thread(file.exists):
         async with Journal.open(file, read_only=True) as journal:
             held = journal.store.vector
     if names := [device.name for device in gone if not held.descends(device.counted)]:

@@ -48,7 +48,8 @@ def _as_others_may_show(runs: RunSequence, covers: Covers) -> RunSequence:
     pieces = [piece for run in runs.runs() for piece in cut(run, covers)]
     for piece in pieces:
         if not (piece.visible or is_gone(piece, covers)):
-            piece.visible, piece.content = piece.length, " " * piece.length
+            # Only the length counts. A few forged bytes can claim billions of deleted characters, so no str is built.
+            piece.visible, piece.content = piece.length, range(piece.length)
     return RunSequence(runs.replica_ids, pieces)
 
 

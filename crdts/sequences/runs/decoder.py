@@ -9,6 +9,7 @@ from typing import Any
 from crdts.causality.version_vector import COUNTER_MAX
 from crdts.causality.wire import expect
 from crdts.dots import FIRST, INDEX_MASK, Decoder
+from crdts.errors import MalformedOperationError
 from crdts.sequences.runs.codec import BY_OFFSETS, DELETED, MARKS_MAX, ON_START, RIGHT, UNSETTLED
 from crdts.sequences.runs.run import (
     COUNTER_STEP,
@@ -45,15 +46,19 @@ def load_runs(sequence: RunSequence, plain: Any, decoder: Decoder, check: Callab
     runs = [_load(item, decoder, check) for item in plain]
     sequence.rebuild(runs)
     _expect_disjoint(sequence, runs)
-    find_origins(sequence)
+    # The order of the runs is not compared with the tree. After an early `tidy`, an honest state can differ from it.
+    for run, holder in _with_parents(sequence):
+        index = (run.parent - holder.start) // holder.step
+        expect((holder.clock_at(index), run.parent) < _age(run), "a parent that is older than its child")
+        _inherit_origin(run, holder, index)
     if any(run.visible > RUN_LENGTH_MAX for run in runs):
         sequence.rebuild(piece for run in runs for piece in (in_pieces(run) if run.visible else [run]))
 
 
 def find_origins(sequence: RunSequence) -> None:
-    """Set the origins of all runs from their parents, which must be older than they are."""
-    for run in sorted((run for run in sequence.runs() if run.clock), key=_age):
-        _find_origins(sequence, run)
+    """Set the origins of all runs from their parents. It refuses nothing, because its callers are halfway through."""
+    for run, holder in _with_parents(sequence):
+        _inherit_origin(run, holder, (run.parent - holder.start) // holder.step)
 
 
 def _load(plain: Any, decoder: Decoder, check: Callable[[Any], None]) -> Run:
@@ -110,8 +115,9 @@ def _deletions(items: Iterator[Any], length: int, decoder: Decoder) -> Iterator[
 
 
 def _number(plain: Any, least: int, most: int) -> int:
-    expect(type(plain) is int and least <= plain <= most, f"a number from {least} to {most}")
-    return plain  # type: ignore[no-any-return]
+    if type(plain) is not int or not least <= plain <= most:  # `expect` would build the message for every number
+        raise MalformedOperationError(f"malformed: expected a number from {least} to {most}")
+    return plain
 
 
 def _expect_disjoint(sequence: RunSequence, runs: list[Run]) -> None:
@@ -128,18 +134,20 @@ def _directory(run: Run) -> tuple[int, int, int]:
     return run.step, run.start & INDEX_MASK, run.start
 
 
-def _find_origins(sequence: RunSequence, run: Run) -> None:
+def _with_parents(sequence: RunSequence) -> Iterator[tuple[Run, Run]]:
+    """Yield each run that hangs on the start or on an unsettled element, with its parent's run; the oldest first."""
+    for run in sorted((run for run in sequence.runs() if run.clock), key=_age):
+        holder = sequence.run_of(run.parent)
+        if holder is not None and (holder.clock or holder.start == START):
+            yield run, holder
+
+
+def _inherit_origin(run: Run, holder: Run, index: int) -> None:
     """Set the origin of a run that is not its parent. It is the same as the parent's origin on that side."""
-    parent = run.parent
-    holder = sequence.run_of(parent)
-    if holder is None or not (holder.clock or parent == START):
-        return
-    index = (parent - holder.start) // holder.step
-    expect(parent == START or (holder.clock_at(index), parent) < _age(run), "a parent that is older than its child")
     if run.hangs_right:
-        run.right_origin = END if parent == START else holder.right_origin
+        run.right_origin = END if holder.start == START else holder.right_origin
     else:
-        run.left_origin = parent - holder.step if index else holder.left_origin
+        run.left_origin = run.right_origin - holder.step if index else holder.left_origin
 
 
 def _age(run: Run) -> tuple[int, int]:

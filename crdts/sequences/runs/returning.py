@@ -250,7 +250,10 @@ class ByTag:
     def overlapping(self, tag: int, count: int) -> Iterator[tuple[Run, int, int, int]]:
         """Yield each run with some of `count` tags, where they begin in the run and among the tags, and how many."""
         for bits in self._sizes:
-            for bucket in range(tag >> bits, (tag + count - 1 >> bits) + 1):
+            buckets: Iterable[int] = (spanned := range(tag >> bits, (tag + count - 1 >> bits) + 1))
+            if len(spanned) > len(self._buckets):  # a few forged bytes can claim a run of billions of elements
+                buckets = sorted(bucket for size, bucket in self._buckets if size == bits and bucket in spanned)
+            for bucket in buckets:
                 for first, run in self._buckets.get((bits, bucket), ()):
                     start, stop = max(first, tag), min(first + run.length, tag + count)
                     if start < stop and start >> bits == bucket:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Any, TypeAlias, TypeVar
 
 from hypothesis import strategies as st
+from hypothesis.errors import UnsatisfiedAssumption
 
 from crdts.testing.cluster import Cluster
 from crdts.testing.command import Command
@@ -15,6 +17,9 @@ from crdts.testing.member import Member
 Commands: TypeAlias = st.SearchStrategy[Any] | Callable[[Any], st.SearchStrategy[Any]]
 Draw: TypeAlias = Callable[[st.SearchStrategy[Any]], Any]
 T = TypeVar("T")
+
+_REDRAWS = 20
+"""How often a command is drawn again after a failed `assume`."""
 
 
 class Steps:
@@ -37,7 +42,7 @@ class Steps:
         """Let one replica run a command."""
         member = self._member()
         strategy = self._commands if isinstance(self._commands, st.SearchStrategy) else self._commands(member.replica)
-        self._cluster.issue(member, as_command(self._draw(strategy)))
+        self._cluster.issue(member, draw_command(self._draw, strategy))
 
     def deliver(self) -> None:
         """Deliver a new operation to one replica."""
@@ -120,7 +125,18 @@ def _below(count: int) -> st.SearchStrategy[int]:
     return st.integers(0, count - 1)
 
 
-def as_command(drawn: Any) -> Command:
+def draw_command(draw: Draw, strategy: st.SearchStrategy[Any]) -> Command:
+    """Draw a command, and draw again if an `assume` of the strategy fails.
+
+    Hypothesis would discard the whole story instead, so that only stories with very few commands would remain.
+    """
+    for _ in range(_REDRAWS):
+        with suppress(UnsatisfiedAssumption):
+            return _as_command(draw(strategy))
+    return _as_command(draw(strategy))
+
+
+def _as_command(drawn: Any) -> Command:
     """Return what a strategy has produced as a `Command`, or raise `TypeError`."""
     if isinstance(drawn, tuple) and len(drawn) == 2 and isinstance(drawn[0], str) and isinstance(drawn[1], tuple):
         return Command(*drawn)

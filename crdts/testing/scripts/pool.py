@@ -14,10 +14,10 @@ from typing import Any
 from hypothesis import strategies as st
 
 from crdts.testing.command import Command
-from crdts.testing.examples import run_examples
+from crdts.testing.examples import run_long_examples
 from crdts.testing.rendering import rendered
 from crdts.testing.scripts.script import DELETE, complexity
-from crdts.testing.steps import as_command
+from crdts.testing.steps import draw_command
 
 _DRAWS = 25
 """The number of commands in one example of Hypothesis."""
@@ -68,12 +68,20 @@ def drawn_pool(strategy: st.SearchStrategy[Any], examples: int, seed: int | None
         seed: as for `check_convergence`.
         deletes: whether to add `clear` if the strategy lacks it.
     """
-    batches: list[tuple[Any, ...]] = []
-    run_examples(st.tuples(*[strategy] * _DRAWS), batches.append, examples, seed)
-    drawn = [[as_command(each) for each in batch] for batch in batches]
-    if _has_unique_argument(drawn):
+    batches: list[list[Command]] = []
+
+    def draw_batch(data: st.DataObject) -> Iterator[None]:
+        batch: list[Command] = []
+        batches.append(batch)
+        for _ in range(_DRAWS):
+            batch.append(draw_command(data.draw, strategy))
+            yield
+
+    run_long_examples(draw_batch, examples, seed)
+    is_comparable = any(len(batch) > 1 for batch in batches)  # otherwise only a pool can bring two commands together
+    if is_comparable and _has_unique_argument(batches):
         return None
-    commands = [command for batch in drawn for command in batch]
+    commands = [command for batch in batches for command in batch]
     lacks_clear = deletes and all(command.method != "clear" for command in commands)
     return Pool([*commands, DELETE] if lacks_clear else commands)
 

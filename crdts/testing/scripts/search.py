@@ -8,7 +8,7 @@ process.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -17,9 +17,10 @@ from typing import Any
 
 from hypothesis import settings
 from hypothesis import strategies as st
+from hypothesis.errors import Unsatisfiable
 
 from crdts.testing.command import Command
-from crdts.testing.examples import run_examples
+from crdts.testing.examples import run_long_examples
 from crdts.testing.member import Member
 from crdts.testing.scripts.in_map import check_in_map
 from crdts.testing.scripts.plots import Plots
@@ -30,7 +31,7 @@ from crdts.testing.scripts.script import Script, simpler
 from crdts.testing.scripts.second_process import Sample, check_in_second_process, sample_of
 from crdts.testing.scripts.stage import CommandFor, Stage
 from crdts.testing.scripts.subject import Subject
-from crdts.testing.steps import as_command
+from crdts.testing.steps import draw_command
 from crdts.testing.story import Discrepancy
 
 _EFFORT_MAX = 1_000
@@ -62,19 +63,22 @@ def search(subject: Subject, examples: int, calls_max: int, seed: int | None) ->
         pool = drawn_pool(subject.commands, min(effort, 16), seed, deletes=subject.can_be_deleted)
     player = _Player(subject, keeps_samples=subject.fits_node and effort >= _SECOND_PROCESS_EFFORT)
 
-    def play_drawn(scripts: Callable[[Plots], Iterable[Script]], data: st.DataObject) -> None:
+    def play_drawn(scripts: Callable[[Plots], Iterable[Script]], data: st.DataObject) -> Iterator[None]:
         # Hypothesis needs the same draws for the same earlier choices, so it also draws the source of chance.
         random = data.draw(st.randoms(use_true_random=True))
-        plots = Plots(subject, None, random, calls_max)
-        player.play_all(scripts(plots), random, partial(_drawn, subject, data))
+        for script in scripts(Plots(subject, None, random, calls_max)):
+            player.play(script, random, partial(_drawn, subject, data))
+            yield
 
     try:
         if pool is None:
-            run_examples(st.data(), partial(play_drawn, lambda plots: plots.scripts(1)), effort // 2 + 1, seed)
-            run_examples(st.data(), partial(play_drawn, Plots.large), effort // 16 + 1, seed)
+            run_long_examples(partial(play_drawn, lambda plots: plots.scripts(1)), effort // 2 + 1, seed)
+            with suppress(Unsatisfiable):  # the strategy works, but one example cannot hold so many of its commands
+                run_long_examples(partial(play_drawn, Plots.large), effort // 16 + 1, seed)
         else:
             random = Random(0 if seed is None and settings().derandomize else seed)
-            player.play_all(Plots(subject, pool, random, calls_max).scripts(effort), random)
+            for script in Plots(subject, pool, random, calls_max).scripts(effort):
+                player.play(script, random)
     except _Found as found:
         script, discrepancy = found.script, found.discrepancy
     else:
@@ -93,10 +97,6 @@ class _Player:
         self._subject = subject
         self._keeps_samples = keeps_samples
         self._checked: set[tuple[str, ...]] = set()
-
-    def play_all(self, scripts: Iterable[Script], random: Random, command_for: CommandFor | None = None) -> None:
-        for script in scripts:
-            self.play(script, random, command_for)
 
     def play(self, script: Script, random: Random | None = None, command_for: CommandFor | None = None) -> None:
         """Play a script. `random` chooses some of the dearer checks; without it, all are made."""
@@ -127,7 +127,7 @@ def _drawn(subject: Subject, data: st.DataObject, member: Member) -> Command | N
     commands: Any = subject.commands
     is_unexpected = subject.depends_on_replica and member.name not in subject.names
     with suppress(*((LookupError, ValueError) if is_unexpected else ())):  # the function may look up the replica's id
-        return as_command(data.draw(commands(member.replica) if subject.depends_on_replica else commands))
+        return draw_command(data.draw, commands(member.replica) if subject.depends_on_replica else commands)
     return None
 
 

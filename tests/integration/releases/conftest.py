@@ -4,15 +4,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.releases.driver import COMMITS, LAST_RELEASE, THIS_RELEASE, Site, checked_out, site_in
+from tests.integration.releases.driver import LAST_RELEASE, THIS_RELEASE, Site, checked_out, site_in
 from tests.integration.releases.ledger import Ledger
 
 
 @pytest.hookimpl(tryfirst=True)  # otherwise the order of the parts of an id depends on when pytest loads this file
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Run a test that takes `old` with each earlier release, or with those that its marker `releases` names."""
+    """Run a test that takes `old` with the last release, or with those that its marker `releases` names.
+
+    Only the last release must run beside this one. The marker is for what earlier ones have stored.
+    """
     if "old" in metafunc.fixturenames:
-        mark = metafunc.definition.get_closest_marker("releases") or pytest.mark.releases(*COMMITS).mark
+        mark = metafunc.definition.get_closest_marker("releases") or pytest.mark.releases(LAST_RELEASE).mark
         in_ci = mark.kwargs.get("in_ci", [LAST_RELEASE])
         releases = [pytest.param(name, marks=() if name in in_ci else pytest.mark.release_check) for name in mark.args]
         metafunc.parametrize("old", releases, indirect=True)

@@ -36,15 +36,6 @@ async def nothing(_journal: Journal) -> None:
     """Only open the journal."""
 
 
-async def facts_that_fit(journal: Journal) -> None:
-    assert await journal.store.remembered() == {"small": b"1", "largest": content(MIB - 600), "shrunk": b"2"}
-    await journal.store.remember("small", b"3")
-
-
-async def read_facts(journal: Journal) -> None:
-    await journal.store.remembered()
-
-
 async def main(url: str, story: str) -> str:
     try:
         async with Journal.open(url) as journal:

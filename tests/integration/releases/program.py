@@ -187,9 +187,6 @@ class NodeCommands:
 
         await self._keys.update(key, crdts.ORMap, lambda record: record.update("notes", crdts.Text, edit))
 
-    async def set_document(self, key: str, document: Any, **options: Any) -> None:
-        await self._keys.update(key, crdts.Json, lambda value: value.set(document, **options))
-
     async def attach(self, count: int, size: int, *, is_text: bool = False) -> None:
         """Persist events in a commit each. They have random bytes, or random words."""
         dice, attachments = Random(1), self._attachments()

@@ -30,9 +30,9 @@ def test_an_old_device_returns_to_a_hub_that_has_compacted_without_it(old, new, 
 
 @pytest.mark.releases("0.3.0", "0.9.0")
 def test_a_hub_with_too_many_devices_and_logs_forgets_a_deleted_key_after_its_upgrade(old, new, site, ledger):
-    def shift(device, release, hub_release):
+    def shift(device, release):
         """The hub restarts between two devices, so it never hears all of them in one run."""
-        hub.restart(hub_release)
+        hub.restart(release)
         hub.do("lower_limits")
         device.start(release)
         ledger.add(device, "visits", f"{device.name} {len(ledger.keys.get('visits', ()))}", replicas=2)
@@ -40,26 +40,25 @@ def test_a_hub_with_too_many_devices_and_logs_forgets_a_deleted_key_after_its_up
         device.stop()
 
     def is_forgotten():
-        for device, release in devices.items():
-            shift(device, release, new)
+        for device in devices:
+            shift(device, new)
         assert not hub.do("is_stored", "cart")
 
     hub = site.hub().start(old)
     hub.do("add_space")
     ledger.write(hub)
-    devices = {site.device(name, hub): release for name, release in {"till": old, "van": new, "spare": new}.items()}
-    for device, release in devices.items():
-        shift(device, release, old)
+    devices = [site.device(name, hub) for name in ("till", "van", "spare")]
+    for device in devices:
+        shift(device, old)
     hub.restart(new)
     ledger.add(hub, "cart", "milk")
     ledger.delete(hub, "cart")
     assert hub.do("is_stored", "cart")
     eventually(is_forgotten, seconds=600)  # each attempt starts six processes
-    ledger.settle(hub, *(device.start(release) for device, release in devices.items()))
+    ledger.settle(hub, *(device.start(new) for device in devices))
 
 
-@pytest.mark.releases("0.4.0")
-def test_a_hub_of_0_4_0_confirms_that_a_key_has_expired(old, new, site):
+def test_an_old_hub_confirms_that_a_key_has_expired(old, new, site):
     hub = site.hub().start(old)
     hub.do("add_space")
     for name in ("van", "spare", "till"):

@@ -1,4 +1,4 @@
-"""Releases divide large data into messages of different sizes. Each reads and completes what the other has written."""
+"""Large data is divided into messages. Each release reads and completes what the other has written."""
 
 import os
 import subprocess
@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.helpers import nats
-from tests.integration.releases.driver import PATIENCE_SECONDS, THIS_RELEASE
+from tests.integration.releases.driver import LAST_RELEASE, PATIENCE_SECONDS, THIS_RELEASE
 from tests.integration.releases.nats_large_data import KILLED
 
-pytestmark = [pytest.mark.soak, pytest.mark.releases("0.11.0", in_ci=["0.11.0"])]
+pytestmark = pytest.mark.soak
 
 
 def play(release: Path, url: str, story: str, turn: int = 0, *, status: int = 0) -> None:
@@ -31,6 +31,7 @@ def test_they_take_turns_on_one_journal(releases):
         play(first, url, "read", 2)
 
 
+@pytest.mark.releases("0.11.0", LAST_RELEASE)  # 0.11.0 has left parts of another size
 @pytest.mark.parametrize("what", ["events", "state"])
 def test_one_completes_the_write_during_which_the_other_was_killed(releases, what):
     first, second = releases

@@ -1,4 +1,4 @@
-"""Quorums are reached through a centre of either release. An earlier one ignores requests, and logs no warning."""
+"""Quorums are reached through a centre of either release."""
 
 import pytest
 

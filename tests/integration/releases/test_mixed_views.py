@@ -1,4 +1,4 @@
-"""Views of concurrent events are equal in 0.3.0, which rebuilds them, and in later releases, which replay streams."""
+"""Workers of two releases make equal views of concurrent events, and continue each other's views."""
 
 import json
 import os
@@ -20,8 +20,6 @@ SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "failed-ordering-1.tar.
 
 SEATS = [["1", "Ada"], ["2", "Ada"], ["3", "Grace"]]
 
-OLD_BUILD = "from before a rebuild()"
-
 
 def work(release: Path, journal: Path, view: Path, mode: str = "works", logs: str = "") -> dict[str, Any]:
     command = [sys.executable, Path(__file__).with_name("view_worker.py"), journal, view, mode]
@@ -29,7 +27,6 @@ def work(release: Path, journal: Path, view: Path, mode: str = "works", logs: st
     ended = subprocess.run(command, env=environment, capture_output=True, timeout=PATIENCE_SECONDS, check=False)
     assert ended.returncode == (9 if mode in ("dies", "begins") else 0), ended.stderr.decode()
     assert b"does not belong" not in ended.stderr
-    assert OLD_BUILD.encode() not in ended.stderr
     assert logs.encode() in ended.stderr
     return json.loads(ended.stdout or "{}")
 
@@ -60,8 +57,7 @@ def test_nodes_of_both_releases_have_equal_views(old, new, site, tmp_path):
     work(new, tmp_path / "berlin.db", tmp_path / "berlin.view", "dies")
 
     assert work(new, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 5, "error": ""}
-    count = 7 if old.name == "0.3.0" else 5
-    assert work(old, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": count, "error": ""}
+    assert work(old, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": 5, "error": ""}
     assert work(old, tmp_path / "berlin.db", tmp_path / "berlin.view") == {"rows": SEATS, "handled": 0, "error": ""}
     assert work(new, tmp_path / "lisbon.db", tmp_path / "lisbon.view") == {"rows": SEATS, "handled": 0, "error": ""}
 
@@ -91,7 +87,6 @@ def test_a_view_of_either_release_continues_after_a_rebuild(releases, old, new, 
     assert work(old, journal, view)["handled"] == work(new, journal, view)["handled"] == 0
 
 
-@pytest.mark.releases("0.5.0")
 @pytest.mark.parametrize(
     ("between", "rest"), [("works", 1), pytest.param("rebuilds", 3, marks=pytest.mark.release_check)]
 )

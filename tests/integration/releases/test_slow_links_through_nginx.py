@@ -32,20 +32,17 @@ from tests.integration.releases.backlogs import (
 from tests.integration.releases.driver import THIS_RELEASE, Replica, Site, site_in
 
 BACKLOG_BYTES = 100_000
-"""Needs 40 seconds. 0.3.0 gave up after 15."""
+"""Needs 40 seconds."""
 
 CUT_AT_BYTES = 50_000
 
 HANDSHAKE_BYTES_MAX = 5000
-"""A connection that has carried less is not counted: on a busy machine, 0.3.0 can give up a handshake."""
+"""A connection that has carried less is not counted: on a busy machine, a handshake can fail."""
 
 NGINX_SILENCE_SECONDS = 60
 """The default of `proxy_read_timeout`."""
 
 HANGING_SECONDS = 400
-
-OLD_SENDER = {"batch_bytes": 8192, "window_bytes": 8192}
-"""What the page on upgrading asks of a replica of 0.3.0 that sends entries."""
 
 _starting = threading.Semaphore(3)  # so that the stories that run already get some CPU time
 
@@ -65,12 +62,8 @@ def way_to(hub: Replica, authority: trustme.CA) -> Iterator[tuple[NarrowLink, st
 def a_backlog_arrives(site: Site, authority: trustme.CA, ours: Path, hubs: Path, sends: str, form: str) -> None:
     """The link is cut once. That loses the part of a message that has arrived, and nothing else."""
     site.expected_warnings.append("within one message")
-    is_old = (ours if sends == "device" else hubs) != THIS_RELEASE
-    settings = {"hub": DEFAULTS, "device": DEFAULTS}
-    if is_old and form == "entries":
-        settings[sends] = DEFAULTS | OLD_SENDER
     with _starting:
-        hub = started_hub(site, hubs, settings["hub"])
+        hub = started_hub(site, hubs)
         device = site.device("till", hub)
         sender, receiver = (hub, device) if sends == "hub" else (device, hub)
         if sender is device:
@@ -81,18 +74,17 @@ def a_backlog_arrives(site: Site, authority: trustme.CA, ours: Path, hubs: Path,
     with way_to(hub, authority) as (link, url):
         link.cut_at_bytes = CUT_AT_BYTES
         with _starting:
-            device.start(ours, peers=[url], settings=settings["device"])
-        # Both new, about 1.3 times the backlog travels. 0.3.0 adds heartbeats, and repeats a part of a snapshot.
-        bytes_max = (1.6 if ours == hubs else 2.2) * BACKLOG_BYTES + (CUT_AT_BYTES if form == "event" else 0)
+            device.start(ours, peers=[url], settings=DEFAULTS)
+        # About 1.3 times the backlog travels.
+        bytes_max = 1.6 * BACKLOG_BYTES + (CUT_AT_BYTES if form == "event" else 0)
         deadline = time.monotonic() + HANGING_SECONDS
         while not holds(receiver, held):
             assert len(carrying(link)) <= 2
             assert sum(carrying(link)) < bytes_max
             assert time.monotonic() < deadline, link.connections
             time.sleep(1)
-        if not is_old or form == "entries":  # 0.3.0 repeats a large event, and the events of a snapshot
-            sender.do("count", 2, 2)  # these writes would wait behind repetitions
-            assert sum(carrying(link)) < bytes_max
+        sender.do("count", 2, 2)  # these writes would wait behind repetitions
+        assert sum(carrying(link)) < bytes_max
         assert len(carrying(link)) == 2
         assert receiver.do("attachments") == sender.do("attachments") != []
         assert receiver.has_logged("snapshot") == (form == "snapshot")

@@ -1,4 +1,4 @@
-"""A node of 0.6.0 passes trees and formatted texts on. Types of its application can have the same names."""
+"""An application of 0.6.0 could name its own types `Tree` and `RichText`. They keep their data after an upgrade."""
 
 import json
 import os
@@ -8,36 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.helpers.waiting import eventually
 from tests.integration.releases.driver import CLUSTER, PATIENCE_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.releases("0.6.0")]
-
-BOARD = [{"id": "now", "parent": None, "value": None}, {"id": "paint", "parent": "now", "value": None}]
-NOTE = [{"insert": "Buy "}, {"insert": "tea", "attributes": {"bold": True}}]
-
-
-def test_an_old_node_keeps_both_types_and_passes_them_on_also_in_a_snapshot(site, ledger, old, new):
-    def check(node):
-        assert (node.do("get", "board", "Tree"), node.do("get", "note", "RichText")) == (BOARD, NOTE)
-
-    site.expected_warnings.append(r"crdts\.(Tree|RichText)")  # the old node says that it cannot read them
-    relay = site.node("relay").start(old)
-    berlin = site.node("berlin", peers=[relay]).start(new)
-    for node in ("paint", "now"):
-        berlin.do("update", "board", "Tree", "add", node)
-    berlin.do("update", "board", "Tree", "move", "paint", "now")
-    berlin.do("update", "note", "RichText", "apply_delta", NOTE, replicas=2)
-    ledger.fill_log(relay)
-    relay.compact()
-    berlin.stop()
-    relay.restart(old)
-
-    lisbon = site.node("lisbon", peers=[relay]).start(new)
-    eventually(lambda: check(lisbon))
-    lisbon.stop()
-    relay.restart(new)
-    check(relay)
 
 
 def run(release: Path, *arguments: object) -> str:
@@ -61,4 +34,3 @@ def test_types_of_an_application_keep_their_names_and_data_also_through_a_hub(si
     assert add(new, "till", "b") == [["a", "b"]] * 2
     assert add(new, "van", "c") == [["a", "b", "c"]] * 2
     run(new, "-c", "import sys, replication.cli; sys.exit(replication.cli.main())", "verify", tmp_path / "till.db")
-    assert add(old, "till", "d") == [["a", "b", "c", "d"]] * 2

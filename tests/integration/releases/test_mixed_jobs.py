@@ -1,7 +1,13 @@
-"""Workers of 0.7.0 and of this release share the jobs and timers of one journal."""
+"""Workers of two releases share the jobs and timers of one journal."""
 
 import asyncio
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from subprocess import PIPE, Popen
 
 import pytest
 
@@ -11,9 +17,21 @@ from calliope.domain.jobs.streams import SNAPSHOT_EVENTS
 from calliope.inspection.jobs import retry_run
 from tests.integration.releases.driver import PATIENCE_SECONDS
 from tests.integration.releases.job_worker import Charged
-from tests.integration.releases.job_workers import worker
 
-pytestmark = [pytest.mark.soak, pytest.mark.releases("0.7.0")]
+
+@contextmanager
+def worker(release: Path, path: Path, name: str) -> Iterator[Popen[str]]:
+    """Run a worker during a block. Unless the test has killed it, it must then stop without an error."""
+    command = [sys.executable, "-P", Path(__file__).with_name("job_worker.py"), path, name]
+    environment = os.environ | {"PYTHONPATH": str(release)}
+    with Popen(command, env=environment, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) as process:
+        try:
+            assert process.stdout.readline() == "runs\n"
+            yield process
+            assert process.communicate(timeout=PATIENCE_SECONDS)[1] == ""
+            assert process.returncode in (0, -9)
+        finally:
+            process.kill()
 
 
 async def succeeded(journal: Journal, prefix: str, count: int, after: int = 0) -> None:
@@ -29,6 +47,7 @@ async def charges(journal: Journal, job_id: str) -> list[Charged]:
     return await journal.event_stream(job_id, Charged).query().run_collect()
 
 
+@pytest.mark.soak
 def test_old_and_new_workers_share_jobs_and_timers(old, new, tmp_path):
     path = tmp_path / "billing.db"
 
@@ -43,8 +62,7 @@ def test_old_and_new_workers_share_jobs_and_timers(old, new, tmp_path):
                 await timers.fired().take(30).run_drain()
                 fired = await journal.records(types=TimerFired).run_collect()
                 assert len(fired) == 30
-            # Each release continues from the snapshots and events of the other one. They take turns, because a busy
-            # worker of 0.7.0 ends if its job gets a task that it does not know.
+            # Each release continues from the snapshots and events of the other one.
             for release, name, count in ((new, "new", SNAPSHOT_EVENTS + 1), (old, "old", 3), (new, "new", 3)):
                 await scheduler.schedule("often", name, Every(timedelta(milliseconds=5)), data=0)
                 with worker(release, path, name):
@@ -69,6 +87,7 @@ def test_old_and_new_workers_share_jobs_and_timers(old, new, tmp_path):
     asyncio.run(main())
 
 
+@pytest.mark.soak
 def test_a_run_that_both_releases_began_ends_with_its_first_data(old, new, tmp_path):
     path = tmp_path / "billing.db"
 
@@ -83,5 +102,31 @@ def test_a_run_that_both_releases_began_ends_with_its_first_data(old, new, tmp_p
             with worker(new, path, "last"):
                 await succeeded(journal, "plan", 1)
             assert await charges(journal, "plan") == [Charged(1, "last")]
+
+    asyncio.run(main())
+
+
+@pytest.mark.releases("0.12.0")
+def test_an_old_worker_runs_plain_data_and_never_gets_typed_data(old, tmp_path):
+    path, got = tmp_path / "billing.db", []
+
+    async def charge(run: JobRun[Charged | int]) -> None:
+        got.append(run.data)
+
+    async def main():
+        async with asyncio.timeout(PATIENCE_SECONDS), Journal.open(path, durability="relaxed") as journal:
+            scheduler, ends = (
+                Scheduler(journal, "billing", {"charge": charge}),
+                journal.live_records(types=JobSucceeded),
+            )
+            await scheduler.schedule("typed", "charge", Once(datetime.now(UTC)), data=Charged(1, "any"))
+            await scheduler.schedule("plain", "charge", Once(datetime.now(UTC)), data=2)
+            with worker(old, path, "old"):
+                await ends.run_first()
+            assert await journal.event_stream("plain", Charged).query().run_collect() == [Charged(2, "old")]
+            assert (await scheduler.job("typed")).version == 1
+            async with scheduler.running():
+                await ends.take(2).run_drain()
+            assert got == [Charged(1, "any")]
 
     asyncio.run(main())

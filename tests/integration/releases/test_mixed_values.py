@@ -1,4 +1,4 @@
-"""A node of 0.3.0 reads numbers with notes, and agrees about which elements are one."""
+"""Nodes of two releases agree about which elements are one, and about trees and formatted texts."""
 
 import json
 import os
@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.helpers.waiting import eventually
+from tests.integration.releases.driver import LAST_RELEASE
 
-pytestmark = pytest.mark.releases("0.3.0")
+pytestmark = pytest.mark.slow
 
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "noted-numbers-1.json"
 
@@ -19,27 +20,17 @@ READ = """
 import sys, crdts
 from enum import Enum, auto
 @crdts.storable
-class Role(Enum): {members}
+class Role(Enum): OWNER = auto(); ADMIN = auto(); GUEST = auto()
 items = crdts.RGA.from_bytes(bytes.fromhex(sys.argv[1]), "reader")
-print(crdts.__file__, items.value, sep="\\n")
+print(items.value)
 """
 
 
-def read(release, names):
-    program = READ.format(members="; ".join(f"{name} = auto()" for name in names.split()))
-    command = [sys.executable, "-c", program, json.loads(SAMPLE.read_text())["RGA"]]
-    source, shown = subprocess.check_output(command, cwd=release, text=True).splitlines()
-    assert source.startswith(str(release))
-    return shown
+def test_the_stored_sample_keeps_its_types_and_its_member_although_the_enum_has_changed(new):
+    command = [sys.executable, "-c", READ, json.loads(SAMPLE.read_text())["RGA"]]
+    assert subprocess.check_output(command, cwd=new, text=True) == "[True, 2.0, -0.0, (False, 1.0), <Role.GUEST: 3>]\n"
 
 
-@pytest.mark.slow
-def test_both_releases_read_the_stored_sample(old, new):
-    assert read(new, "OWNER ADMIN GUEST") == "[True, 2.0, -0.0, (False, 1.0), <Role.GUEST: 3>]"
-    assert read(old, "ADMIN GUEST") == "[Decimal('1'), Decimal('2'), Decimal('-0'), (False, 1.0), <Role.GUEST: 2>]"
-
-
-@pytest.mark.slow
 def test_nodes_of_both_releases_have_equal_keys(site, old, new):
     berlin = site.node("berlin").start(old)
     lisbon = site.node("lisbon", peers=[berlin]).start(new)
@@ -77,8 +68,35 @@ for crdt_type in (crdts.ORSet, crdts.RWSet, crdts.TwoPhaseSet, crdts.LWWMap):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.releases("0.3.0", LAST_RELEASE)
 def test_both_releases_store_the_same_for_equal_values_of_different_forms(old, new):
     seeded = os.environ | {"PYTHONHASHSEED": "1"}  # in both releases, it decides the order of a map's entries
     stored = [subprocess.check_output([sys.executable, "-c", TWINS], cwd=release, env=seeded) for release in (old, new)]
     assert stored[0] == stored[1]
+
+
+BOARD = [{"id": "now", "parent": None, "value": None}, {"id": "paint", "parent": "now", "value": None}]
+NOTE = [{"insert": "Buy "}, {"insert": "tea", "attributes": {"bold": True}}]
+
+
+@pytest.mark.soak
+def test_an_old_node_keeps_trees_and_formatted_texts_and_passes_them_on_also_in_a_snapshot(site, ledger, old, new):
+    def check(node):
+        assert (node.do("get", "board", "Tree"), node.do("get", "note", "RichText")) == (BOARD, NOTE)
+
+    relay = site.node("relay").start(old)
+    berlin = site.node("berlin", peers=[relay]).start(new)
+    for node in ("paint", "now"):
+        berlin.do("update", "board", "Tree", "add", node)
+    berlin.do("update", "board", "Tree", "move", "paint", "now")
+    berlin.do("update", "note", "RichText", "apply_delta", NOTE, replicas=2)
+    ledger.fill_log(relay)
+    relay.compact()
+    berlin.stop()
+    relay.restart(old)
+
+    lisbon = site.node("lisbon", peers=[relay]).start(new)
+    eventually(lambda: check(lisbon))
+    lisbon.stop()
+    relay.restart(new)
+    check(relay)

@@ -1,4 +1,4 @@
-"""A journal on NATS that 0.10.0 has blocked opens whole, and 0.10.0 reads a journal whose facts fit into a message."""
+"""A journal on NATS that 0.10.0 has blocked opens whole."""
 
 import os
 import sys
@@ -55,17 +55,3 @@ async def test_a_blocked_journal_opens_with_the_write_that_has_blocked_it(
             for till in TILLS:
                 reply = await sales(journal, till).persist(Sold())
             assert reply.sequence_number == len(found) + len(TILLS)
-
-
-async def test_only_a_fact_in_parts_is_unreadable_for_it(old):
-    with nats.own_server() as server:
-        url = f"{server.url}/shop"
-        async with Journal.open(url) as journal:
-            await journal.store.remember("shrunk", content(2 * MIB))
-            assert await outcome(old, url, "nothing") == "done"
-            assert await outcome(old, url, "read_facts") == "CorruptJournalError"
-
-            for name, fact in {"small": b"1", "largest": content(MIB - 600), "shrunk": b"2"}.items():
-                await journal.store.remember(name, fact)
-            assert await outcome(old, url, "facts_that_fit") == "done"
-            assert (await journal.store.remembered())["small"] == b"3"

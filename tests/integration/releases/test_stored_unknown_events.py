@@ -24,7 +24,6 @@ def test_a_view_heals_although_the_old_release_has_rebuilt_it(old, new, tmp_path
     assert first_shown(new, tmp_path, "catches_up Noted UnknownEvent") == "UnknownEvent"
     assert first_shown(old, tmp_path, "catches_up Noted") == "Noted"
     assert first_shown(new, tmp_path, "catches_up Noted Locked UnknownEvent") == "Locked"
-    assert first_shown(old, tmp_path, "catches_up Noted") == "Locked", "it reads the lineage, and rebuilds nothing"
 
 
 def test_a_snapshot_of_the_old_release_hides_no_unknown_event(old, new, tmp_path):

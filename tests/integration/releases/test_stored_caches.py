@@ -1,4 +1,4 @@
-"""The classes of CRDTs had other modules in 0.8.0. Its indexes of records and its snapshots are still used."""
+"""Indexes of records and snapshots of earlier releases are still used. In 0.8.0, CRDTs had other modules."""
 
 import os
 import subprocess
@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from tests.integration.releases.driver import PATIENCE_SECONDS
+from tests.integration.releases.driver import LAST_RELEASE, PATIENCE_SECONDS
 
-pytestmark = [pytest.mark.slow, pytest.mark.releases("0.8.0")]
+pytestmark = [pytest.mark.slow, pytest.mark.releases("0.8.0", LAST_RELEASE)]
 
 PROGRAM = """
 import asyncio

@@ -1,4 +1,4 @@
-"""A hub of an earlier release passes records on, although it knows nothing of them."""
+"""A hub of an earlier release passes records on, and its devices read them."""
 
 import asyncio
 import os
@@ -63,12 +63,11 @@ def test_two_devices_merge_their_records_through_an_old_hub(old, site, tmp_path)
 VAN = """
 import asyncio, dataclasses, sys
 from replication import Node
-from replication.records import Records, Transaction
+from replication.records import Records
 
 Visited = dataclasses.make_dataclass("Visited", [("site", str)])
 
 async def main(cluster, secret, address):
-    assert not hasattr(Transaction, "persist")
     node = Node.open("van", cluster=cluster, replica_id="van", secret=secret, peers=[address])
     async with node, Records.open(node, "van.index") as records:
         things = await records.collection("things", Visited)
@@ -80,7 +79,6 @@ asyncio.run(main(*sys.argv[1:]))
 """
 
 
-@pytest.mark.releases("0.5.0")
 def test_old_members_receive_records_and_events(old, site, tmp_path):
     async def write(secret):
         node = Node.open(tmp_path / "anna", cluster=CLUSTER, replica_id="anna", secret=secret, peers=[hub.address])

@@ -1,4 +1,4 @@
-"""Workers of 0.12.0 and of this release share jobs, timers, a saga and partitions, and are killed and frozen."""
+"""Workers of two releases share jobs, timers, a saga and partitions, and are killed and frozen."""
 
 import asyncio
 import os
@@ -19,7 +19,7 @@ from tests.helpers.postgres import new_schema, url_of_schema
 from tests.integration.releases import background_worker
 from tests.integration.releases.background_worker import PARTITIONS, Billed, Ordered
 
-pytestmark = [pytest.mark.soak, pytest.mark.releases("0.12.0", in_ci=["0.12.0"])]
+pytestmark = pytest.mark.soak
 
 KINDS, ITEMS, STREAMS = ("job", "command", "mail"), 16, 8
 PATIENCE_SECONDS = 400

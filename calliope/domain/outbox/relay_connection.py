@@ -10,7 +10,7 @@ from calliope.domain.outbox.failover import FailoverWatch
 from calliope.domain.outbox.postgres import PlainConnection, PostgresConnect, Waiting, server_of
 from calliope.runtime.waking import first_of
 from calliope.stores.postgres.client import takeover
-from calliope.stores.postgres.client.drivers import end_connection
+from calliope.stores.postgres.client.loans import discard
 from calliope.stores.postgres.client.takeover import Server
 
 
@@ -61,7 +61,7 @@ class RelayConnection:
                 self._failovers.reached(connection.driver, self._server, opened_at)
             if not await self._failovers.is_left_behind(connection.driver, self._server):
                 return connection
-            end_connection(connection.driver)  # so that a pool of the application drops it too
+            discard(connection.driver)
             await self.close()
 
     async def _watch(self) -> None:

@@ -247,6 +247,14 @@ def _can_cancel_in_time(driver: Any) -> bool:
     return hasattr(driver, "cancel_safe") and import_module("psycopg").capabilities.has_cancel_safe()
 
 
+def discard(driver: Any) -> None:
+    """End an idle connection of any driver before it is given back, so that a pool of the application replaces it."""
+    if is_of_asyncpg(driver):
+        driver.terminate()
+    else:
+        _break(driver)
+
+
 def _break(driver: Any) -> None:
     """End a connection for good, so that no pool can lend it again."""
     if hasattr(driver, "pgconn"):

@@ -7,7 +7,8 @@ of this event had observed. All of that stands before the event in the stream.
 A handle observes only what the program has got. There are three ways from a query to the program:
 
 * A sink or `async for` takes the events from a chunk, which notes each at that moment.
-* A stage such as `map` computes a whole chunk at once. So it gets one event at a time, and cannot run ahead.
+* A stage such as `map` computes a whole chunk at once. So it gets one event at a time, and cannot run ahead. Before
+  `async for`, it gets the chunk, but computes each result only when the loop takes it.
 * A stage such as `buffer` holds events back. They count when it has passed on its last element. Until then the handle
   is *in doubt*, and refuses to write. Counting them would hide a conflict. Not counting them would report a false one,
   for which a policy such as `first_stands` drops the write in silence.
@@ -136,6 +137,7 @@ class ObservedElements(list[T]):
         super().__init__(elements)
         self._records = records
         self._observed = observed
+        self._is_noted = False
 
     def with_records(self) -> Iterator[tuple[StoredRecord, T]]:
         """Return the elements with their records, and mark none as observed."""
@@ -143,14 +145,16 @@ class ObservedElements(list[T]):
 
     def note_all(self) -> None:
         """Mark all elements as observed."""
-        for record in self._records[: len(self)]:
-            self._observed.note(record.version)
+        if not self._is_noted:
+            for record in self._records[: len(self)]:
+                self._observed.note(record.version)
 
     def __iter__(self) -> Iterator[T]:
         note = self._observed.note
         for record, element in self.with_records():
             note(record.version)
             yield element
+        self._is_noted = True
 
 
 class ObservingInlet(Supplier[T]):
@@ -160,6 +164,8 @@ class ObservingInlet(Supplier[T]):
         open_inlet: opens an inlet that reads with an `ObservingDecoder`.
         observed: records the observed versions.
     """
+
+    is_lazy = True
 
     def __init__(self, open_inlet: Callable[[], Inlet[T]], observed: Observed) -> None:
         self._inlet = ForeignInlet(open_inlet)

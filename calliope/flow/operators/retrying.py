@@ -120,17 +120,21 @@ class RetryInlet(Supplier[T]):
         self._iterators: UsedIterators | None = None
         self._log: FailureLog | None = None
         self._watch = CancellationWatch()
+        self._demand: Demand | None = None
+        self._upstream_demand = Demand(0)
 
     async def supply(self, limit: int, demand: Demand) -> Sequence[T]:
         """Return the next elements of the current run; if it fails, start the next run."""
         if self._iterators is None or self._log is None:
             self._log = self._policy.failure_log()
             self._iterators = UsedIterators(demand.iterators, outer_keeps_elements=demand.keeps_elements)
-        demand = demand.surviving_errors()._replace(iterators=self._iterators, keeps_elements=True)
+        if demand is not self._demand:
+            self._demand = demand
+            self._upstream_demand = demand.surviving_errors()._replace(iterators=self._iterators, keeps_elements=True)
         while True:
             before = cancellations()
             try:
-                chunk = await pull(self._inlet, limit, demand)
+                chunk = await pull(self._inlet, limit, self._upstream_demand)
             except Exception as error:
                 if await self._watch.is_replaced_by(error, before):
                     raise
@@ -148,7 +152,8 @@ class RetryInlet(Supplier[T]):
 
     async def aclose(self) -> None:
         """Close the current run."""
-        self._failure = self._iterators = self._log = None
+        self._failure = self._iterators = self._log = self._demand = None
+        self._upstream_demand = Demand(0)
         await self._inlet.aclose()
 
 

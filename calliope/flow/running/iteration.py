@@ -1,6 +1,6 @@
 """`async for` over a source: an object instead of an async generator, so that a `break` closes upstream."""
 
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import Any, Generic, TypeVar
 
 from calliope.flow.demand import ALL, Demand, Supplier
@@ -28,16 +28,21 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
         return self
 
     async def __anext__(self) -> T:
-        for element in self._elements:
-            return element
         try:
-            elements = self._elements = iter(await self._chunks.next())
+            while True:
+                try:
+                    for element in self._elements:
+                        return element
+                except BaseException as error:  # a lazy chunk calls the functions of its stages only now
+                    self._elements = iter(())
+                    await self._chunks.end_with(error)
+                    raise
+                if not (chunk := await self._chunks.next()):
+                    raise StopAsyncIteration
+                self._elements = iter(chunk)
         finally:
             # On Python 3.12 and 3.13, an error that a stage keeps refers to this frame, even after the frame has ended.
             del self
-        for element in elements:
-            return element
-        raise StopAsyncIteration
 
     async def aclose(self) -> None:
         """Close everything upstream, and drop the elements that were pulled but not returned yet."""
@@ -59,7 +64,7 @@ class _Chunks(Generic[T]):
         self._ended = False
         self._pulling = False
 
-    async def next(self) -> Sequence[T]:
+    async def next(self) -> Iterable[T]:
         if self._pulling:
             raise RuntimeError("another task is already waiting for this iterator's next element")
         self._pulling = True
@@ -68,7 +73,7 @@ class _Chunks(Generic[T]):
         finally:
             self._pulling = False
 
-    async def _pull(self) -> Sequence[T]:
+    async def _pull(self) -> Iterable[T]:
         if self._ended:
             return ()
         if self._inlet is None:  # only now, so that an iterator that is never used has nothing to close
@@ -79,9 +84,7 @@ class _Chunks(Generic[T]):
             chunk = await (inlet.deliver(demand, wanted) if isinstance(inlet, Supplier) else inlet.pull(demand))
         except BaseException as error:
             # Also after a cancellation: the interrupted pull may have lost elements, so the run cannot go on.
-            await self._close_after(error)
-            if isinstance(error, StopAsyncIteration):  # it would end the loop silently
-                raise RuntimeError("a function given to a stage raised StopAsyncIteration") from error
+            await self.end_with(error)
             raise
         if not chunk:
             await self.aclose()
@@ -93,11 +96,14 @@ class _Chunks(Generic[T]):
         if inlet is not None:
             await close(inlet)
 
-    async def _close_after(self, error: BaseException) -> None:
+    async def end_with(self, error: BaseException) -> None:
+        """Close upstream after an error, which the caller then raises."""
         try:
             await self.aclose()
         except Exception as second:
             error.add_note(f"closing the stream also failed: {second!r}")
+        if isinstance(error, StopAsyncIteration):  # it would end the loop silently
+            raise RuntimeError("a function given to a stage raised StopAsyncIteration") from error
 
     def drop(self) -> None:
         if self._inlet is not None and self._drop is not None:

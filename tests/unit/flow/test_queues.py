@@ -1,11 +1,12 @@
 """A limited queue between code that produces elements and a stream that returns them."""
 
 import asyncio
+from typing import Any
 
 import anyio
 import pytest
 
-from calliope.flow import Queue, RunDisposedError, Sink, Source, StreamClosedError
+from calliope.flow import Queue, QueueSource, RunDisposedError, Sink, Source, StreamClosedError
 from calliope.flow.clock import settle
 from tests.unit.flow.probes import Probe
 
@@ -170,3 +171,52 @@ async def test_a_break_and_take_while_leave_the_later_elements_to_the_next_run()
             break
     assert await queue.take_while(lambda number: number < 7, inclusive=True).run_collect() == [5, 6, 7]
     assert await queue.run_collect() == list(range(8, 20))
+
+
+def filled(count: int) -> QueueSource[int]:
+    queue: QueueSource[int] = Source.queue(count)
+    for number in range(count):
+        queue.offer(number)
+    return queue
+
+
+async def test_a_break_behind_map_and_filter_leaves_the_later_elements_in_the_queue() -> None:
+    queue = filled(2000)
+    async for number in queue.map(abs).filter(lambda number: number % 2):
+        if number == 1201:
+            break
+    queue.close()
+    assert await queue.run_collect() == list(range(1202, 2000))
+
+
+@pytest.mark.parametrize(
+    ("error", "raised"), [(KeyError, KeyError), (StopIteration, RuntimeError), (StopAsyncIteration, RuntimeError)]
+)
+async def test_an_error_behind_a_queue_ends_the_loop_at_its_element(error: type[Exception], raised: Any) -> None:
+    def fail_at_9(number: int) -> int:
+        if number == 9:
+            raise error
+        return number
+
+    queue = filled(20)
+    numbers = aiter(queue.map(fail_at_9))
+    assert [await anext(numbers) for _ in range(9)] == list(range(9))
+    with pytest.raises(raised):
+        await anext(numbers)
+    assert (await anext(numbers, None), len(queue)) == (None, 10)
+
+
+async def test_each_element_that_a_loop_takes_makes_room_for_a_waiting_producer() -> None:
+    queue = filled(8)
+
+    async def produce() -> None:
+        for number in range(8, 40):
+            await queue.put(number)
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(produce)
+        async for number in queue:
+            await settle()
+            assert not queue.room
+            if number == 31:
+                break

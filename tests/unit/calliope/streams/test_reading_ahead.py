@@ -169,3 +169,17 @@ async def test_a_handle_that_follows_the_journal_writes_and_reports_what_a_stage
     editor = await editor_after_ten_edits(memory_journal, "journal")
     await editor.query().buffer(16).run_first()
     assert await missed_by(editor) == list(range(10))
+
+
+@pytest.mark.anyio
+async def test_a_loop_behind_map_and_filter_observes_event_by_event_in_long_chunks():
+    async with Journal.open("memory://") as journal:
+        berlin, lisbon = (
+            journal.replicated_event_stream("p", Edited, replica_id=each, follows="observed") for each in "bl"
+        )
+        await berlin.persist([Edited(number) for number in range(1, 201)])
+        async for number in lisbon.query().map(lambda each: each.number).filter(lambda number: number % 2):
+            assert lisbon.observed["b"] == number
+            if number == 101:
+                break
+        assert lisbon.observed["b"] == 101

@@ -1,11 +1,13 @@
 """`as_store`: turns a user's `EventStore` into a `Store`. Only this module looks for a store's members by their names.
 
-The adapter is a subclass of `Store` that is made for one store. It forwards each member that this store has, and
-inherits the default of each other one. It has the name of the user's class, so that errors name that class. Forwarding
-is a property, so a call goes straight to the user's method, also to one that was replaced after the opening.
+The adapter is a subclass of `Store` that is made for one kind of store. It forwards each member that the store has,
+and inherits the default of each other one. It has the name of the user's class, so that errors name that class.
+Forwarding is a property, so a call goes straight to the user's method, also to one that was replaced after the opening.
 """
 
 import sys
+from collections.abc import Callable
+from functools import cache
 from inspect import getattr_static
 from operator import attrgetter
 from typing import Any
@@ -45,12 +47,16 @@ def as_store(own: EventStore) -> Store:
         return own
     abilities = [name for name in ABILITIES.split() if _find_ability(own, name, None) is not None]
     optional = [name for name in (*abilities, *DETAILS.split()) if _is_provided(own, name)]
-    members = {name: _forwarded(name) for name in (*REQUIRED, *optional)}
-    adapter: Store = type(type(own).__name__, (_Adapter, Store), members)(own)
+    adapter = _adapter_class(type(own).__name__, *optional)(own)
     adapter.can_replicate = isinstance(own, ReplicaStore)
     if isinstance(standby := getattr(own, "standby", None), Standby):
         adapter.standby = standby
     return adapter
+
+
+@cache  # making a class takes longer than opening a journal in memory
+def _adapter_class(name: str, *optional: str) -> Callable[[EventStore], Store]:
+    return type(name, (_Adapter, Store), {member: _forwarded(member) for member in (*REQUIRED, *optional)})
 
 
 class _Adapter:

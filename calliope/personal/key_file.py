@@ -29,6 +29,7 @@ from calliope.stores.sqlite.errors import disk_advice
 from calliope.stores.sqlite.files.inherited import new_connection
 from calliope.stores.sqlite.files.open_file import OpenFile
 from calliope.stores.sqlite.log_limit import LogLimit
+from calliope.stores.sqlite.write_lock import WriteLock
 
 APPLICATION_ID = 0x43616C4B  # "CalK"
 
@@ -76,6 +77,7 @@ class KeyFile:
         self._shown = os.fspath(path)
         self._lock = threading.Lock()
         self._limit = LogLimit()
+        self._write_lock = WriteLock(int(BUSY_SECONDS * 1000))
         self._forks = fork_count()
         self._file: OpenFile | None = None
         self._key_count = self._destroyed_count = self._rewrites = 0
@@ -216,7 +218,7 @@ class KeyFile:
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
-        self._connection.execute("BEGIN IMMEDIATE")
+        self._write_lock.begin(self._connection, None)  # no pauses for waiters: the journal's commit comes in between
         try:
             yield
             self._limit.commit(

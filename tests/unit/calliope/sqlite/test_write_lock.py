@@ -8,6 +8,7 @@ import anyio
 import pytest
 
 from calliope.errors import JournalBusyError
+from calliope.personal import KeyFile
 from calliope.stores.sqlite import SqliteStore, write_lock
 from calliope.testing.requests import append_of
 from tests.helpers.other_program import other_program
@@ -102,6 +103,14 @@ async def test_the_first_write_of_a_new_process_raises_the_flag_too(path, busy, 
             clock.during = look_and_release
             await new.append(append_of("new"))
     assert flags == [True]
+
+
+def test_a_writer_of_keys_tries_every_millisecond_too(path, clock):
+    with KeyFile(path) as keys, other_program(path) as holder:
+        holder.execute("BEGIN IMMEDIATE")
+        clock.during = lambda _: holder.execute("ROLLBACK")
+        keys.keys_of(["ana"])
+    assert clock.pauses == [write_lock.RETRY_SECONDS]
 
 
 async def test_a_frozen_waiter_costs_one_pause_for_each_turn(busy, waiter, clock):

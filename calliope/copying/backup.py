@@ -41,6 +41,7 @@ from calliope.stores.adapting import as_store
 from calliope.stores.files import sync_folder
 from calliope.stores.opening import frozen, is_on_server, path_of
 from calliope.stores.protocol import EventStore
+from calliope.stores.read_only import ReadOnlyStore
 from calliope.stores.replica.record_files import files_in, noted_folder
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.frozen import FrozenFile
@@ -175,7 +176,9 @@ class _Part:
         if isinstance(self._frozen, FrozenFile):
             await save_file(self._frozen, path)
             return
-        store = self._live if self._frozen is None else as_store(cast(EventStore, self._frozen))
+        store = self._live
+        if self._frozen is not None:  # it has only reads, and a copy finds a request by repeating its `append`
+            store = ReadOnlyStore(as_store(cast(EventStore, self._frozen)), path.name)
         source, target = WholeReader(store), await SqliteStore.open(new_file(path))
         try:
             await Copier(source, target, ExactCopy(source, target), tell).run(verify=True)

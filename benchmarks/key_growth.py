@@ -53,7 +53,7 @@ async def reboots(folder: Path, count: int) -> None:
 
         async def report(name: str, operation_bytes: int) -> None:
             logs = len((await server.replicator.get("tags", ORSet)).version)
-            [state] = (await server.replicator.export_states("", 2**30)).states
+            [state] = (await server.replicator._machinery.export_states("", 2**30)).states
             print(f"{name:20}{operation_bytes:8,} bytes an operation{logs:8,} logs{len(state.body):10,} bytes the key")
 
         await report("at first", max([await reboot_and_write(network, path, is_online=True) for path in paths]))

@@ -33,6 +33,7 @@ from crdts import (
     VersionVector,
 )
 from replication.errors import VersionNotKeptError
+from replication.keys.machinery import KeyMachinery
 from replication.keys.replicator import Replicator
 from replication.keys.writes.tidying import ROUND_SECONDS, TURN_ROUNDS
 from tests.unit.replication.keys.replicators import EVERYTHING, FaultyStore
@@ -129,21 +130,23 @@ class Replica:
             await self.store.use_log(f"{self.name}~{next(self.logs):02}")
         self.clock, self.copies = ManualClock(), []
         self.replicator = Replicator(
-            self.store,
-            self,
-            clock=self.clock,
-            wall_clock=lambda: 1,
-            tidied=lambda: self.store.vector,
-            garbage_bytes=0,
-            forgetting=self,
-            cached_keys_max=cached_keys_max,
+            KeyMachinery(
+                self.store,
+                self,
+                clock=self.clock,
+                wall_clock=lambda: 1,
+                tidied=lambda: self.store.vector,
+                garbage_bytes=0,
+                forgetting=self,
+                cached_keys_max=cached_keys_max,
+            )
         )
         self._scope, self._ended = anyio.CancelScope(), anyio.Event()
         self._tasks.start_soon(self._run)
 
     async def _run(self) -> None:
         with self._scope:
-            await self.replicator.run()
+            await self.replicator._machinery.run()
         self._ended.set()
 
     async def stop(self) -> None:
@@ -153,7 +156,7 @@ class Replica:
     async def rest(self, rounds: int) -> None:
         """Write a checkpoint, and then whatever is due within some rounds."""
         await self.replicator._keys.reach()
-        await self.replicator._checkpoints._try(is_full=False)
+        await self.replicator._machinery._checkpoints._try(is_full=False)
         await self.clock.advance(ROUND_SECONDS * rounds)
 
 
@@ -290,25 +293,25 @@ class Story:
         while not is_complete:
             if is_busy:
                 await self.take(self.random.choice((type(self).add, type(self).delete, Story.rest, Story.rest)), source)
-            states, after, is_complete = await source.replicator.export_states(after, 1)
+            states, after, is_complete = await source.replicator._machinery.export_states(after, 1)
             pages += [states] if states else []
         entries = (await source.store.read_log(have=cut, after=0, bytes_max=EVERYTHING)).entries
         target.snapshot_cut = cut
         self.snapshot_takers.add(target.name)
         if is_busy and self.random.random() < 0.3:
             for states in pages[: self.random.randint(0, len(pages))]:
-                await target.replicator.merge_states(states)
+                await target.replicator._machinery.merge_states(states)
             await self.take(Story.restart, target)
         async with anyio.create_task_group() as updates:
             for states in pages:
                 if is_busy and self.random.random() < 0.3:
                     updates.start_soon(self.take, self.random.choice((type(self).add, type(self).delete)), target)
                     await target.clock.advance(0)
-                await target.replicator.merge_states(states)
+                await target.replicator._machinery.merge_states(states)
             lacking = [entry for entry in entries if entry.number > target.store.vector[entry.log_id]]
-            await target.replicator.end_states()
+            await target.replicator._machinery.end_states()
             await target.store.receive(lacking, snapshot=cut)
-            await target.replicator.install(cut)
+            await target.replicator._machinery.install(cut)
             target.snapshot_cut = None
 
     async def converge(self) -> None:

@@ -11,7 +11,7 @@ from crdts import ORSet, Text
 from replication import ReplicationError
 from replication import node as node_module
 from replication.keys.following import key_changes, mirror
-from replication.keys.replicator import Replicator
+from replication.keys.machinery import KeyMachinery
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.keys.copies import Copy, shown
 from tests.unit.replication.nodes.operation.clusters import Cluster, in_virtual_time
@@ -105,7 +105,7 @@ async def test_the_copy_has_what_the_node_shows(cluster, monkeypatch, seed):
         return int((1_800_000_000 + anyio.current_time()) * 1e6)
 
     options = {"wall_clock": wall_clock, "log_kept_bytes": 0, "cached_keys_max": [2, 1_000][seed % 2]}
-    monkeypatch.setattr(node_module, "Replicator", partial(Replicator, **options))
+    monkeypatch.setattr(node_module, "KeyMachinery", partial(KeyMachinery, **options))
     monkeypatch.setattr(mirror, "PAGE_KEYS", 4)
     monkeypatch.setattr(mirror, "DENSE_KEYS_MIN", 2)
     monkeypatch.setattr(key_changes, "WRITTEN_KEYS_MAX", 2)

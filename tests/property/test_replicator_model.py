@@ -18,6 +18,7 @@ from calliope.stores.memory import MemoryStore
 from calliope.stores.replica_store import ReplicaStore
 from crdts import BoundedCounter, Crdt, CrdtError, GCounter, LWWMap, Operation, ORMap, ORSet, PNCounter, Text
 from crdts.causality.version_vector import NOTHING_SEEN
+from replication.keys.machinery import KeyMachinery
 from replication.keys.replicator import Replicator
 from tests.property.choices import Choices
 from tests.property.machines import Machine, rule, run_machine
@@ -107,17 +108,19 @@ class Replica:
         store: ReplicaStore = self.store
         ticks = count(1)
         replicator = Replicator(
-            store,
-            self.peers,
-            clock=ManualClock(),
-            wall_clock=lambda: next(ticks),
-            cached_keys_max=CACHED_KEYS[self.index],
-            behind_bytes_max=4_000,
-            log_kept_bytes=300,
+            KeyMachinery(
+                store,
+                self.peers,
+                clock=ManualClock(),
+                wall_clock=lambda: next(ticks),
+                cached_keys_max=CACHED_KEYS[self.index],
+                behind_bytes_max=4_000,
+                log_kept_bytes=300,
+            )
         )
         with scope:
             task_status.started(replicator)
-            await replicator.run()
+            await replicator._machinery.run()
 
     async def crash(self) -> None:
         self.scope.cancel()
@@ -241,9 +244,9 @@ class Replicators(Machine):
     async def _snapshot(self, a: Replica, b: Replica) -> None:
         cut, after, complete = a.store.vector, "", False
         while not complete:
-            states, after, complete = await a.replicator.export_states(after, 200)
-            await b.replicator.merge_states(states)
-        await b.replicator.install(cut)
+            states, after, complete = await a.replicator._machinery.export_states(after, 200)
+            await b.replicator._machinery.merge_states(states)
+        await b.replicator._machinery.install(cut)
         page = await a.store.read_log(have=b.store.vector, after=0, bytes_max=EVERYTHING)
         await b.store.receive(page.entries)
 

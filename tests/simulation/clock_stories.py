@@ -14,8 +14,9 @@ import pytest
 
 from calliope.stores.memory import MemoryStore
 from crdts import ORSet
-from replication import Replicator, Settings, UnconfirmedExpiryError, VersionToken
+from replication import Settings, UnconfirmedExpiryError, VersionToken
 from replication import node as node_module
+from replication.keys.machinery import KeyMachinery
 from replication.transports.memory import MemoryNetwork
 from tests.simulation.node_stories import NAMES, Machine, Story, VirtualLoop, make_repeatable
 
@@ -127,13 +128,13 @@ def tell(seed: int) -> None:
     """Run the story of a seed."""
     story, loop = ClockStory(seed), VirtualLoop()
 
-    def replicator(store: MemoryStore, *arguments, **options) -> Replicator:
+    def replicator(store: MemoryStore, *arguments, **options) -> KeyMachinery:
         machine = next(machine for machine in story.machines if machine.store is store)
-        return Replicator(store, *arguments, wall_clock=lambda: int(story.time_of(machine) * 1e6), **options)
+        return KeyMachinery(store, *arguments, wall_clock=lambda: int(story.time_of(machine) * 1e6), **options)
 
     with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
         make_repeatable(patch, story, loop)
-        patch.setattr(node_module, "Replicator", replicator)
+        patch.setattr(node_module, "KeyMachinery", replicator)
         try:
             runner.run(story.tell())
         except Exception as error:

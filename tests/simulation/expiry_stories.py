@@ -12,9 +12,10 @@ from typing import NamedTuple
 import anyio
 import pytest
 
-from replication import Replicator, VersionToken
+from replication import VersionToken
 from replication import node as node_module
 from replication.core.agreement import Replicas
+from replication.keys.machinery import KeyMachinery
 from tests.simulation.acknowledged import Promise, majority_of
 from tests.simulation.loss_stories import LossStory, Step, holds
 from tests.simulation.node_stories import KEYS, NAMES, Machine, VirtualLoop, restored
@@ -75,8 +76,8 @@ class ExpiryStory(LossStory):
 
     def prepare(self, patch: pytest.MonkeyPatch, loop: VirtualLoop) -> None:
         super().prepare(patch, loop)
-        replicator = partial(Replicator, wall_clock=lambda: int((self.clock_start + loop.now) * 1e6), **self.limits)
-        patch.setattr(node_module, "Replicator", replicator)
+        replicator = partial(KeyMachinery, wall_clock=lambda: int((self.clock_start + loop.now) * 1e6), **self.limits)
+        patch.setattr(node_module, "KeyMachinery", replicator)
 
     def weights(self) -> dict[Step, float]:
         times = {self.lease: 3, self.renew: 3, self.touch: 3, self.miss_a_renewal: 4, self.write_without: 2}

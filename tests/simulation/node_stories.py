@@ -21,11 +21,12 @@ from calliope.personal.key_file import KeyFile
 from calliope.personal.keyring import keyring_of
 from calliope.stores.memory import MemoryStore
 from crdts import Crdt, GCounter, LWWMap, ORMap, ORSet, PNCounter, RWSet, Text
-from replication import Node, Replicator, Settings, VersionToken
+from replication import Node, Settings, VersionToken
 from replication import node as node_module
 from replication.connections.links import Links
 from replication.core.quorums.recovery import RECOVERING
 from replication.core.replica import ReplicaCore
+from replication.keys.machinery import KeyMachinery
 from replication.testing.application.replacements import either
 from replication.testing.application.store import copy_of
 from replication.testing.application.virtual_loop import VirtualLoop
@@ -291,14 +292,14 @@ def make_repeatable(patch: pytest.MonkeyPatch, story: Story, loop: VirtualLoop) 
         return store.log_id if machine.mark == (store.log_id, store.vector[store.log_id]) else fresh_log_id
 
     random = Random(story.random.random())
-    replicator = partial(Replicator, wall_clock=lambda: int(loop.now * 1e6), **story.limits)
+    replicator = partial(KeyMachinery, wall_clock=lambda: int(loop.now * 1e6), **story.limits)
     patch.setattr("os.urandom", random.randbytes)
     patch.setattr("random._urandom", random.randbytes)
     patch.setattr("replication.personal.exchange.uniform", random.uniform)
     use_virtual_time(patch)
     patch.setattr(node_module, "SystemRandom", lambda: random)
     patch.setattr(node_module, "Links", partial(Links, random=random.random))
-    patch.setattr(node_module, "Replicator", replicator)
+    patch.setattr(node_module, "KeyMachinery", replicator)
     patch.setattr(node_module, "begin_log", begin_log)
     if story.collects_eagerly:  # replicas must agree even if the stable version is far too high
         for name in ("stable", "tidied", "forgettable"):

@@ -24,6 +24,7 @@ from calliope.stores.memory import MemoryStore
 from crdts import ORSet
 from replication import Replicator
 from replication import node as node_module
+from replication.keys.machinery import KeyMachinery
 from tests.simulation.expiry_stories import DELETING_SECONDS, START
 from tests.simulation.loss_stories import QUORUMS, REFUSALS, LossStory, Step
 from tests.simulation.node_stories import Machine, VirtualLoop
@@ -71,8 +72,8 @@ class TimedStory(LossStory):
         super().prepare(patch, loop)
         append = MemoryStore.append_operations
         patch.setattr(MemoryStore, "append_operations", append_or_die)
-        replicator = partial(Replicator, wall_clock=lambda: int((self.clock_start + loop.now) * 1e6))
-        patch.setattr(node_module, "Replicator", replicator)
+        replicator = partial(KeyMachinery, wall_clock=lambda: int((self.clock_start + loop.now) * 1e6))
+        patch.setattr(node_module, "KeyMachinery", replicator)
 
     def weights(self) -> dict[Step, float]:
         calls = {self.fill: 6, self.invalidate: 2, self.log_in: 3, self.renew: 3, self.log_out: 2}

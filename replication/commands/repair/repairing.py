@@ -104,7 +104,7 @@ class Repair:
     async def write(self, node: Node) -> None:
         """Write what can be written. The node is offline, and has the kept journal."""
         await self._events.write()
-        await self._keys.write(node.replicator._updating)  # noqa: SLF001 - only it takes another kind of receipt
+        await self._keys.write(node._machinery.updating)  # noqa: SLF001 - only it takes another kind of receipt
 
     async def findings(self, path: Path | None) -> list[Finding]:
         """Return all findings. Save them at a path, together with the events of the plain streams.

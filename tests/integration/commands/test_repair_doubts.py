@@ -253,7 +253,7 @@ async def test_a_request_whose_receipt_the_kept_side_may_have_removed_is_left_ou
     async def kept(node: Node) -> None:
         await node.replicator.update("cash", PNCounter, lambda cash: cash.increment(5), request_id="sale-1")
         [register] = [key async for key in node.replicator.keys(REQUESTS)]
-        await node.replicator._updating.with_function(register, "LWWMap", replace_receipt)
+        await node.replicator._machinery.updating.with_function(register, "LWWMap", replace_receipt)
 
     def replace_receipt(receipts: LWWMap[bytes, Any]) -> None:
         [(digest, receipt)] = receipts.value.items()

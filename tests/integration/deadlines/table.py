@@ -293,8 +293,8 @@ async def _(node: Node) -> None:
 @closing_while("an expired key waits for a member")
 async def _(node: Node) -> None:
     await fill_cart(node, expires_after=0.1)
-    await until(lambda: node.replicator._expiring._overdue)
-    await node.replicator._expiring._delete_overdue()  # it asks the members, which is a write
+    await until(lambda: node.replicator._machinery._expiring._overdue)
+    await node.replicator._machinery._expiring._delete_overdue()  # it asks the members, which is a write
 
 
 @closing_while("the search for deleted keys is unfinished")

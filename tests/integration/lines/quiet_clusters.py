@@ -10,9 +10,10 @@ import pytest
 
 from calliope.personal.key_file import KeyFile
 from calliope.stores.memory import MemoryStore
-from replication import Node, Replicator, Settings
+from replication import Node, Settings
 from replication import node as node_module
 from replication.engine.engine import Engine
+from replication.keys.machinery import KeyMachinery
 from replication.transports.websocket import WebSocketTransport
 from tests.integration.lines.virtual_sockets import Relay, now, relay_to
 from tests.simulation.node_stories import Machine, Story
@@ -43,9 +44,9 @@ class Cluster(Story):
         listen = "127.0.0.1:0" if self._listens else None
         return WebSocketTransport(machine.name, cluster="calliope", listen=listen, secret="secret")
 
-    def replicator(self, *arguments: Any, **options: Any) -> Replicator:
+    def replicator(self, *arguments: Any, **options: Any) -> KeyMachinery:
         name = self._starting
-        return Replicator(
+        return KeyMachinery(
             *arguments, wall_clock=lambda: int((YEAR_2027 + now() + self.ahead.get(name, 0)) * 1e6), **options
         )
 
@@ -95,7 +96,7 @@ async def cluster() -> AsyncIterator[Cluster]:
         async with AsyncExitStack() as stack:
             nodes = Cluster(stack)
             nodes.prepare(patch, asyncio.get_running_loop())
-            patch.setattr(node_module, "Replicator", nodes.replicator)
+            patch.setattr(node_module, "KeyMachinery", nodes.replicator)
             # Nodes name no address, like a hub. So none dials around the relays.
             patch.setattr("replication.transports.websocket._reachable", lambda address, host: "")
             patch.setattr(Engine, "listens_at", lambda engine, address: None)

@@ -238,7 +238,7 @@ async def test_a_laptop_that_wakes_notices_its_dead_link_soon():
 async def test_a_laptop_that_wakes_with_its_connection_reads_the_clock_of_its_peer_again(caplog):
     async with cluster() as nodes:
         await nodes.star("laptop")
-        clocks = nodes["laptop"].replicator.clocks
+        clocks = nodes["laptop"].replicator._machinery.clocks
         clocks.monotonic = lambda: now() - 3600  # it has stood still
         await asyncio.sleep(2)
         assert clocks.differences()["hub"] == pytest.approx(0, abs=0.1)

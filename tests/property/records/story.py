@@ -104,8 +104,8 @@ class RecordStory(Story):
 
     def prepare(self, patch: pytest.MonkeyPatch, loop: VirtualLoop) -> None:
         super().prepare(patch, loop)
-        dated = partial(node_module.Replicator, wall_clock=lambda: int((YEAR_2027 + loop.now) * 1e6))
-        patch.setattr(node_module, "Replicator", dated)
+        dated = partial(node_module.KeyMachinery, wall_clock=lambda: int((YEAR_2027 + loop.now) * 1e6))
+        patch.setattr(node_module, "KeyMachinery", dated)
         patch.setattr(mirror, "PAGE_KEYS", 3)
         patch.setattr(mirror, "DENSE_KEYS_MIN", 2)
         for module in (key_changes, index):

@@ -57,7 +57,7 @@ class Steps:
 
     async def insert(self, keys, last=1):
         updates = {key: self._insertion(last if key == keys[-1] else 1) for key in keys}
-        return await self._replicator.joint_updates.update_in_bulk(ORMap, updates)
+        return await self._replicator._machinery.joint_updates.update_in_bulk(ORMap, updates)
 
     async def insert_a_refused_value(self, keys):
         return await self.insert(keys, last=TOO_LARGE)

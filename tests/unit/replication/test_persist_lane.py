@@ -58,7 +58,7 @@ async def test_a_state_that_cannot_be_merged_is_skipped_and_the_others_are_insta
         value = await b.replicator.get("good", GCounter)
         value.increment(3)
         await b.replicator.update("good", value)
-        (good,) = (await b.replicator.export_states("", 10**6)).states
+        (good,) = (await b.replicator._machinery.export_states("", 10**6)).states
     async with running() as a:
         bad = StoredState("bad", "gcounter", b"no state")
         await carry_out(a, Effects(persist=[MergeStates((bad, good)), Remember("done", b"1")]))

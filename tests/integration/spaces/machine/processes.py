@@ -12,8 +12,9 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 
 from crdts import GCounter, LWWRegister, VersionVector
-from replication import Node, Replicator
+from replication import Node
 from replication import node as node_module
+from replication.keys.machinery import KeyMachinery
 from replication.spaces import Hub, Registry, open_spaces
 from tests.helpers.waiting import until
 from tests.integration.forkserver import FORKING
@@ -26,7 +27,7 @@ KILLED = 9
 KEPT_BYTES = 2**19
 """How much of its log a replica keeps in any case."""
 
-SHORT_LOG_REPLICATOR = partial(Replicator, log_kept_bytes=KEPT_BYTES)
+SHORT_LOG_MACHINERY = partial(KeyMachinery, log_kept_bytes=KEPT_BYTES)
 
 
 @dataclass(frozen=True)
@@ -127,7 +128,7 @@ def _serve(folder: Path, options: dict, pipe: Connection) -> None:
 
     logging.basicConfig(filename=folder / "hub.log", format="%(asctime)s %(levelname)s %(message)s")
     open_spaces.AWAKE_MAX, open_spaces.LOOK_SECONDS = 0, 0.05
-    node_module.Replicator = SHORT_LOG_REPLICATOR
+    node_module.KeyMachinery = SHORT_LOG_MACHINERY
     asyncio.run(serve())
 
 

@@ -17,7 +17,7 @@ async def test_a_clock_that_jumps_is_reported_and_misleads_only_its_own_node(cap
     async with two_apis() as (berlin, lisbon):
         await berlin.do("visits", "GCounter", "increment", replicas="all", expires_after=3600)
         assert not (await berlin.get("/members"))["members"][1]["clock_differs"]
-        lisbon.node.replicator.clocks._wall_clock = lambda: system_clock() + DAY * 10**6
+        lisbon.node.replicator._machinery.clocks._wall_clock = lambda: system_clock() + DAY * 10**6
         await lisbon.do("steps", "GCounter", "increment", replicas="all")
         for api, other, ahead, word in ((berlin, "lisbon", DAY, "ahead"), (lisbon, "berlin", -DAY, "behind")):
             [_, member] = (await api.get("/members"))["members"]

@@ -13,8 +13,8 @@ class Wall:
 
     def __init__(self, replica, start=START):
         self.now, self._clock = start, replica.clock
-        time = replica.replicator.clocks
-        time._wall_clock = replica.replicator._committing._clock = lambda: int(self.now * 1_000_000)
+        time = replica.replicator._machinery.clocks
+        time._wall_clock = replica.replicator._machinery._committing._clock = lambda: int(self.now * 1_000_000)
 
     async def advance(self, seconds):
         self.now += seconds

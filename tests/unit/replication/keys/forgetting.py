@@ -71,7 +71,7 @@ async def settle(replica):
 
 
 async def export(replica):
-    return replica.store.vector, (await replica.replicator.export_states("", EVERYTHING)).states
+    return replica.store.vector, (await replica.replicator._machinery.export_states("", EVERYTHING)).states
 
 
 async def take(replica, cut, states):
@@ -79,5 +79,5 @@ async def take(replica, cut, states):
     lane._replicator = replica.replicator
     replica.snapshot_cut = cut
     await lane._merge(states)
-    await replica.replicator.install(cut)
+    await replica.replicator._machinery.install(cut)
     replica.snapshot_cut = None

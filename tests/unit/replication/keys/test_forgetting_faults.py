@@ -119,7 +119,7 @@ async def test_an_unsure_save_during_a_takeover():
         await settle(a)
         cut, states = await export(a)
         b.snapshot_cut = cut
-        await b.replicator.merge_states(states)
+        await b.replicator._machinery.merge_states(states)
         save = b.store.save_states
 
         async def unsure(*args, **options):
@@ -128,9 +128,9 @@ async def test_an_unsure_save_during_a_takeover():
 
         b.store.save_states = unsure
         with pytest.raises(StorageError):
-            await b.replicator.install(cut)
+            await b.replicator._machinery.install(cut)
         b.store.save_states = save
-        await b.replicator.install(cut)
+        await b.replicator._machinery.install(cut)
         b.snapshot_cut = None
         assert await value(b, "k") == set()
 

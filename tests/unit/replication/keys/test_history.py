@@ -25,7 +25,7 @@ async def test_each_history_takes_back_only_its_own_steps():
         await exchange(a, b)
         await b.replicator.update("note", Text, typing("ben"))
         await exchange(a, b)
-        await a.replicator.use_log("a~02")
+        await a.replicator._machinery.use_log("a~02")
         assert [await ana.undo(), await ana.undo()] == [True, False]
         await exchange(a, b)
         assert await value_of(b, "note", Text) == "amy ben"

@@ -82,8 +82,8 @@ async def test_a_newcomer_takes_a_large_state_over_while_other_keys_are_used():
     async with running() as a, running(log_id="b~01") as b:
         PatientSet.turn.set()
         await fill(a)
-        exported = await a.replicator.export_states("", EVERYTHING)
-        await while_another_key_is_used(b, lambda: b.replicator.merge_states(exported.states))
+        exported = await a.replicator._machinery.export_states("", EVERYTHING)
+        await while_another_key_is_used(b, lambda: b.replicator._machinery.merge_states(exported.states))
         assert await value_of(b, "large", PatientSet) == set(ELEMENTS)
 
 
@@ -93,6 +93,6 @@ async def test_two_large_states_are_joined():
         PatientSet.turn.set()
         await fill(a)
         await b.replicator.update("large", PatientSet, lambda value: [value.add(f"{element}b") for element in ELEMENTS])
-        exported = await a.replicator.export_states("", EVERYTHING)
-        await b.replicator.merge_states(exported.states)
+        exported = await a.replicator._machinery.export_states("", EVERYTHING)
+        await b.replicator._machinery.merge_states(exported.states)
         assert await value_of(b, "large", PatientSet) == {*ELEMENTS, *[f"{element}b" for element in ELEMENTS]}

@@ -71,8 +71,8 @@ async def test_the_other_branch_of_a_fork_has_another_stamp(is_stored):
 
 async def test_time_alone_hides_a_key_and_brings_it_back():
     async with running() as a:
-        now = [a.replicator.clocks.now()]
-        a.replicator.clocks.now = lambda: now[0]
+        now = [a.replicator._machinery.clocks.now()]
+        a.replicator._machinery.clocks.now = lambda: now[0]
         await add(a, "r/1", "r/2")
         await a.replicator.expire("r/1", 1e6)
         copy = Copy()

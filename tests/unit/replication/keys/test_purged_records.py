@@ -5,7 +5,7 @@ import pytest
 
 from crdts import RGA, ORMap, Text
 from replication import Settings
-from replication.keys.replicator import Replicator
+from replication.keys.machinery import KeyMachinery
 from replication.keys.writes.forgetting import Forgetting
 from replication.keys.writes.tidying import ROUND_SECONDS
 from tests.property import forgetting_stories
@@ -20,9 +20,9 @@ JOB = "calliope:record:jobs/1"
 @pytest.fixture(autouse=True)
 def small_keys_are_not_tidied(monkeypatch):
     def with_default(*arguments, **options):
-        return Replicator(*arguments, **options | {"garbage_bytes": Settings().garbage_bytes})
+        return KeyMachinery(*arguments, **options | {"garbage_bytes": Settings().garbage_bytes})
 
-    monkeypatch.setattr(forgetting_stories, "Replicator", with_default)
+    monkeypatch.setattr(forgetting_stories, "KeyMachinery", with_default)
 
 
 async def edit(replica, change, kind=Text, key=JOB):

@@ -26,7 +26,7 @@ async def test_times_that_were_replaced_take_no_memory(monkeypatch):
         for seconds in range(100, 140):
             await a.replicator.expire("session", seconds)
         await anyio.wait_all_tasks_blocked()
-        assert len(a.replicator._expiring._due) <= 8
+        assert len(a.replicator._machinery._expiring._due) <= 8
         await wall.advance(138)
         assert await names(a) == ["session"]
         await wall.advance(2)

@@ -341,7 +341,7 @@ async def test_a_replicator_can_switch_to_another_log():
         visits.increment()
         await a.replicator.update("visits", visits)
         visits.increment()
-        await a.replicator.use_log("a~02")
+        await a.replicator._machinery.use_log("a~02")
         with pytest.raises(StaleValueError):
             await a.replicator.update("visits", visits)
         assert visits.value == 2
@@ -354,7 +354,7 @@ async def test_a_replicator_can_switch_to_another_log():
 @pytest.mark.parametrize("by_another_process", [False, True])
 async def test_an_update_that_waits_while_the_log_changes_is_prepared_again(by_another_process):
     async with running() as a:
-        use_log = a.store.use_log if by_another_process else a.replicator.use_log
+        use_log = a.store.use_log if by_another_process else a.replicator._machinery.use_log
         a.store.gate = anyio.Event()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(a.replicator.update, "visits", GCounter, GCounter.increment)

@@ -144,7 +144,7 @@ async def test_a_large_state_is_written_again_in_the_end():
     async with running() as a:
         await large(a)
         await a.replicator.update("large", ORSet, lambda value: value.add("news"))
-        checkpoints = a.replicator._checkpoints
+        checkpoints = a.replicator._machinery._checkpoints
         for _ in range(8):
             await checkpoints.checkpoint()
             assert "large" in a.replicator._keys.behind
@@ -216,7 +216,7 @@ async def test_operations_that_all_replicas_hold_are_forgotten_once_states_conta
         assert len(await log_of(a.store)) == 3
         await send(stores[0], stores[1])
         await increment(a)
-        await a.replicator.compact()
+        await a.replicator._machinery.compact()
         assert len(await log_of(a.store)) == 4  # the last stretch holds what is not stable yet
         await send(stores[0], stores[1])
         await a.replicator.checkpoint()
@@ -283,9 +283,9 @@ async def test_importing_states_lets_other_tasks_run():
     async with running() as a, running(log_id="b~01") as b:
         for number in range(500):
             await increment(a, f"key-{number:03}")
-        exported = await a.replicator.export_states("", EVERYTHING)
+        exported = await a.replicator._machinery.export_states("", EVERYTHING)
         assert len(exported.states) == 500
-        assert await turns_during(lambda: b.replicator.merge_states(exported.states)) > 10
+        assert await turns_during(lambda: b.replicator._machinery.merge_states(exported.states)) > 10
         await increment(b, "key-000")
         assert await value_of(b, "key-000", GCounter) == 2
         assert await names(b) == await names(a)

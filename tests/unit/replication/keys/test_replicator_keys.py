@@ -72,7 +72,7 @@ async def test_more_keys_than_a_page_are_listed():
     async with running() as a:
         for key in expected[::50]:
             await add(a, key)
-        body = (await a.replicator.export_states("", 1)).states[0].body
+        body = (await a.replicator._machinery.export_states("", 1)).states[0].body
         await a.store.save_states([StoredState(key, "ORSet", body) for key in expected if key not in expected[::50]])
         assert await names(a) == expected
         assert await a.replicator.keys().take(3).run_collect() == expected[:3]

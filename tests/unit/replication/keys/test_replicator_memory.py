@@ -6,6 +6,7 @@ import anyio
 import pytest
 
 from crdts import GCounter, LWWMap, ORSet
+from replication.keys.machinery import KeyMachinery
 from replication.keys.replicator import Replicator
 from tests.unit.replication.keys.replicators import (
     names,
@@ -62,7 +63,7 @@ async def test_a_start_reads_what_an_interrupted_checkpoint_has_left_without_wai
     async with running(store) as a:
         for number in range(count):
             await increment(a, f"key-{number}")
-    replicator = Replicator(store, a.replicator._agreement, behind_bytes_max=20_000)
+    replicator = Replicator(KeyMachinery(store, a.replicator._machinery.agreement, behind_bytes_max=20_000))
     assert len(await replicator.keys().run_collect()) == count
     assert (store.checkpoint > 0) == waits
     assert waits or replicator._keys.behind.byte_count > 60_000

@@ -138,7 +138,7 @@ async def test_a_version_that_comes_with_a_snapshot_is_waited_for_too():
     async with running() as a, anyio.create_task_group() as tasks:
         tasks.start_soon(a.replicator.wait_until_version, VersionToken("b~01", 7))
         await settle()
-        await a.replicator.install(VersionVector({"b~01": 9}))
+        await a.replicator._machinery.install(VersionVector({"b~01": 9}))
 
 
 @pytest.mark.parametrize("text", ["", "7", "@b~01", "x@b~01", "-1@b~01", "7@", "²@b", "9" * 20 + "@b"], ids=ascii)

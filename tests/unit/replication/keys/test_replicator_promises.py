@@ -7,6 +7,7 @@ from calliope.errors import CorruptJournalError, JournalClosedError, StorageFull
 from calliope.flow.clock import ManualClock
 from calliope.stores.versioned import Item, Versioned, log_entry
 from crdts import GCounter, MalformedOperationError
+from replication.keys.machinery import KeyMachinery
 from replication.keys.replicator import Replicator
 from replication.keys.version_token import VersionToken
 from replication.testing.single_replica import SingleReplica
@@ -26,7 +27,7 @@ async def store_with_counter(value: int) -> FaultyStore:
 
 async def test_updates_begin_with_all_durable_changes_even_before_the_log_is_followed():
     store = await store_with_counter(3)
-    replicator = Replicator(store, SingleReplica(store), clock=ManualClock())  # not running yet
+    replicator = Replicator(KeyMachinery(store, SingleReplica(store), clock=ManualClock()))  # not running yet
     with anyio.fail_after(60):
         update = await replicator.updates("visits").run_first()
     assert update.value.value == 3
@@ -132,7 +133,7 @@ async def test_a_timeout_error_of_a_predicate_is_not_mistaken_for_our_timeout():
 
 async def test_waiting_for_a_version_fails_if_it_can_never_arrive():
     store = await new_store()
-    replicator = Replicator(store, SingleReplica(store), clock=ManualClock())
+    replicator = Replicator(KeyMachinery(store, SingleReplica(store), clock=ManualClock()))
     raised = []
 
     async def wait() -> None:
@@ -142,7 +143,7 @@ async def test_waiting_for_a_version_fails_if_it_can_never_arrive():
 
     with anyio.fail_after(60):
         async with anyio.create_task_group() as waiting, anyio.create_task_group() as tasks:
-            tasks.start_soon(replicator.run)
+            tasks.start_soon(replicator._machinery.run)
             waiting.start_soon(wait)
             await anyio.wait_all_tasks_blocked()
             tasks.cancel_scope.cancel()
@@ -177,7 +178,7 @@ async def test_a_replica_that_moves_to_another_log_finishes_what_it_is_writing_i
             a.store.gate = anyio.Event()
             tasks.start_soon(increment, a, "visits")
             await anyio.wait_all_tasks_blocked()
-            tasks.start_soon(a.replicator.use_log, "a~02")
+            tasks.start_soon(a.replicator._machinery.use_log, "a~02")
             await anyio.wait_all_tasks_blocked()
             a.store.gate.set()
         await increment(a, "visits")

@@ -41,10 +41,10 @@ async def test_a_new_replica_receives_states():
         cut = a.store.vector
         after, complete, pages = "", False, 0
         while not complete:
-            states, after, complete = await a.replicator.export_states(after, 500)
-            await b.replicator.merge_states(states)
+            states, after, complete = await a.replicator._machinery.export_states(after, 500)
+            await b.replicator._machinery.merge_states(states)
             pages += 1
-        await b.replicator.install(cut)
+        await b.replicator._machinery.install(cut)
         assert pages > 3
         assert await names(b) == await names(a)
         assert (await value_of(b, "key-03", GCounter), await value_of(b, "key-04", GCounter)) == (4, 104)
@@ -61,28 +61,28 @@ async def test_states_contain_what_came_after_the_last_checkpoint():
         await increment(a)
         await a.replicator.checkpoint()
         await increment(a)
-        states, after, complete = await a.replicator.export_states("", 10**6)
+        states, after, complete = await a.replicator._machinery.export_states("", 10**6)
         assert ([state.key for state in states], after, complete) == (["visits"], "visits", True)
     async with running(log_id="b~01") as b:
-        await b.replicator.merge_states(states)
+        await b.replicator._machinery.merge_states(states)
         assert await value_of(b, "visits", GCounter) == 2
 
 
 async def test_an_empty_export_is_one_empty_page():
     async with running() as a:
-        assert tuple(await a.replicator.export_states("", 100)) == ([], "", True)
+        assert tuple(await a.replicator._machinery.export_states("", 100)) == ([], "", True)
 
 
 async def test_followers_see_merged_states_and_updates_under_way_are_kept():
     async with two_replicas() as (a, b):
         await increment(a, n=5)
-        states = (await a.replicator.export_states("", 10**6)).states
+        states = (await a.replicator._machinery.export_states("", 10**6)).states
         b.store.gate = anyio.Event()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(increment, b)
             tasks.start_soon(b.replicator.wait_until, "visits", lambda visits: visits.value == 6)
             await settle()
-            await b.replicator.merge_states(states)
+            await b.replicator._machinery.merge_states(states)
             assert await value_of(b, "visits", GCounter) == 5
             b.store.gate.set()
 
@@ -90,7 +90,7 @@ async def test_followers_see_merged_states_and_updates_under_way_are_kept():
 async def test_operations_that_states_already_contain_are_ignored():
     async with two_replicas() as (a, b):
         await increment(a, n=5)
-        await b.replicator.merge_states((await a.replicator.export_states("", 10**6)).states)
+        await b.replicator._machinery.merge_states((await a.replicator._machinery.export_states("", 10**6)).states)
         await send(a.store, b.store)
         assert await value_of(b, "visits", GCounter) == 5
         assert b.replicator.quarantined == 0
@@ -110,9 +110,9 @@ async def test_operations_that_states_already_contain_are_ignored():
 async def test_a_malformed_state_refuses_the_whole_chunk(bad):
     async with two_replicas() as (a, b):
         await increment(a)
-        good = (await a.replicator.export_states("", 10**6)).states
+        good = (await a.replicator._machinery.export_states("", 10**6)).states
         with pytest.raises(MalformedStateError):
-            await b.replicator.merge_states([*good, bad])
+            await b.replicator._machinery.merge_states([*good, bad])
         assert await names(b) == []
         await increment(b)
 
@@ -127,7 +127,7 @@ async def test_unreadable_operations_survive_checkpoints_and_are_sent_to_others(
         await a.replicator.skip_unreadable("cart")
         a.replicator._keys.cache.clear()
         assert await value_of(a, "cart", ORSet) == {"milk"}
-        await b.replicator.merge_states((await a.replicator.export_states("", 10**6)).states)
+        await b.replicator._machinery.merge_states((await a.replicator._machinery.export_states("", 10**6)).states)
         assert await names(b) == ["cart"]
         (unread,) = (await b.replicator._keys.look("cart")).unread
         assert (unread.writer, unread.counter, unread.items[0].type_name) == ("x~01", 2, "NoSuchType")
@@ -140,7 +140,7 @@ async def test_checked_states_of_new_keys_are_stored_without_decoding_them_again
             await increment(a, key)
         await a.replicator.delete("deleted")
         await increment(b, "both")
-        states, _, _ = await a.replicator.export_states("", 10_000)
+        states, _, _ = await a.replicator._machinery.export_states("", 10_000)
         loaded, load, save = [], KeyState.load, b.store.save_states
 
         async def save_after_a_read(*arguments, **named):
@@ -149,7 +149,7 @@ async def test_checked_states_of_new_keys_are_stored_without_decoding_them_again
 
         monkeypatch.setattr(KeyState, "load", lambda key, *rest: loaded.append(key) or load(key, *rest))
         monkeypatch.setattr(b.store, "save_states", save_after_a_read)
-        await b.replicator.merge_states(states, are_checked=True)
+        await b.replicator._machinery.merge_states(states, are_checked=True)
         monkeypatch.undo()
         assert "new" not in loaded
         assert {key: await value_of(b, key, GCounter) for key in await names(b)} == {"both": 2, "new": 1, "read": 1}

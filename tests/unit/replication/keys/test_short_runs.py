@@ -30,7 +30,7 @@ async def short_run(store, *members):
     async with replica(store, *members) as started:
         await started.replicator.find("anything")  # reads the log
         yield started
-        await started.replicator.finish()
+        await started.replicator._machinery.finish()
 
 
 async def visit(store, *members, times=1):
@@ -206,7 +206,7 @@ async def test_a_long_run_closes_without_its_store_and_short_runs_forget_what_ha
                 with monkeypatch.context() as closing:
                     for name in "remember", "states", "load_state", "save_states", "append_operations":
                         closing.setattr(store, name, lambda *_, name=name, **__: pytest.fail(f"{name} was called"))
-                    await a.replicator.finish()
+                    await a.replicator._machinery.finish()
     monkeypatch.setattr(tidying, "KEYS_MAX", 100)
     await send(store, laptop)
     await visit(store, laptop)

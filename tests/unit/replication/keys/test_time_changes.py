@@ -26,7 +26,7 @@ def _one_register(monkeypatch):
 async def known_times(replica):
     """Return the times by which a replica plans its deletions, after checking that its register has the same ones."""
     await anyio.wait_all_tasks_blocked()
-    known = replica.replicator._expiring._registers.get(register_of(""), {})
+    known = replica.replicator._machinery._expiring._registers.get(register_of(""), {})
     typed = (await replica.replicator._keys.look(register_of(""))).current
     assert known == ({} if typed is None else times_in(typed.shown))
     return known

@@ -76,12 +76,12 @@ async def stores_of(case: Case, *, is_deleted: bool = False):
             if is_deleted:
                 await writer.replicator.delete("lot")
             value = await value_of(writer, "lot", case.crdt_type)
-            states = (await writer.replicator.export_states("", EVERYTHING)).states
+            states = (await writer.replicator._machinery.export_states("", EVERYTHING)).states
     with release(case.reader):
         async with running(store) as reader:
             if case.is_snapshot:
-                await reader.replicator.merge_states(states)
-                await reader.replicator.install(writer.store.vector)
+                await reader.replicator._machinery.merge_states(states)
+                await reader.replicator._machinery.install(writer.store.vector)
             else:
                 await send(writer.store, store)
     return writer.store, store, value
@@ -210,14 +210,14 @@ async def test_a_follower_of_a_prefix_keeps_no_old_value_and_can_go_on(caplog):
 async def test_a_snapshot_that_cannot_be_read_keeps_an_update_under_way():
     async with running(log_id="w~01") as writer:
         await writer.replicator.update("lot", BIDS[3], lambda lot: lot.bid(1))
-        states = (await writer.replicator.export_states("", EVERYTHING)).states
+        states = (await writer.replicator._machinery.export_states("", EVERYTHING)).states
     with release(2):
         async with running() as reader, anyio.create_task_group() as tasks:
             await reader.replicator.update("lot", BIDS[2], lambda lot: lot.bid(2))
             reader.store.gate = anyio.Event()
             tasks.start_soon(reader.replicator.update, "lot", BIDS[2], lambda lot: lot.bid(3))
             await anyio.wait_all_tasks_blocked()
-            await reader.replicator.merge_states(states)
+            await reader.replicator._machinery.merge_states(states)
             state = await reader.replicator._keys.look("lot")
             assert state.is_promised
             reader.store.gate.set()

@@ -82,8 +82,8 @@ DELETIONS = {
     "delete": lambda keys, key: keys.delete(key),
     "with an id": lambda keys, key: keys.delete(key, request_id="once"),
     "if unchanged": lambda keys, key: keys._write_path.delete_by(key, ORSet.type_name, ORSet.clear),
-    "transaction": lambda keys, key: keys.joint_updates.update(ORSet, {key: DELETION, "other": DELETION}),
-    "in bulk": lambda keys, key: keys.joint_updates.update_in_bulk(ORSet, {key: DELETION}),
+    "transaction": lambda keys, key: keys._machinery.joint_updates.update(ORSet, {key: DELETION, "other": DELETION}),
+    "in bulk": lambda keys, key: keys._machinery.joint_updates.update_in_bulk(ORSet, {key: DELETION}),
 }
 
 

@@ -14,10 +14,11 @@ import apsw
 import pytest
 
 from calliope import JournalBusyError, JournalClosedError, JournalFormatError, StorageFullError
-from replication import Node, Replicator
+from replication import Node
 from replication.keys.following.bookmarks import BOOKMARKS, Bookmark, bookmarks_in
 from replication.keys.following.key_changes import WRITTEN_KEYS_MAX
 from replication.keys.following.mirror import Mirror
+from replication.keys.machinery import KeyMachinery
 from replication.records import Records
 from replication.records.following import Following
 from replication.records.sql.index import Index, Row
@@ -174,7 +175,7 @@ async def test_a_start_converts_no_unchanged_record(tmp_path, monkeypatch):
         await things.insert(Inspection("Mill"))
         expected = await things.find()
     monkeypatch.delattr(Following, "_row")
-    monkeypatch.setattr(Replicator, "run", lambda _: anyio.sleep_forever())  # so the mirror sees the log being read
+    monkeypatch.setattr(KeyMachinery, "run", lambda _: anyio.sleep_forever())  # so the mirror sees the log being read
     async with alone(tmp_path) as (_, _, things):
         assert await things.find() == expected
 

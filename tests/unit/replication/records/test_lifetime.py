@@ -10,7 +10,7 @@ from calliope.errors import JournalClosedError, StorageFullError
 from calliope.stores.memory import MemoryStore
 from replication import Node, QuorumTimeoutError
 from replication import node as node_module
-from replication.keys.replicator import Replicator
+from replication.keys.machinery import KeyMachinery
 from replication.records import Records
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.nodes.operation.clusters import in_virtual_time
@@ -77,7 +77,7 @@ async def test_a_watch_ends_when_the_node_closes_before_the_records(tmp_path):
 async def test_unsynced_warns_if_it_cannot_name_a_deletion_that_a_member_lacks(
     cluster, monkeypatch, tmp_path, caplog, has_hub
 ):
-    monkeypatch.setattr(node_module, "Replicator", partial(Replicator, log_kept_bytes=0))
+    monkeypatch.setattr(node_module, "KeyMachinery", partial(KeyMachinery, log_kept_bytes=0))
     device = await cluster.start("device", "hub")
     async with Records.open(device, tmp_path / "index.db") as records:
         things = await records.collection("things", Inspection)

@@ -112,7 +112,7 @@ async def test_one_commit_stores_a_change_and_its_time(monkeypatch, observes, re
         etag = (await berlin.client.get("/keys/n")).headers["ETag"] if observes else None
         append = store.append_operations
         monkeypatch.setattr(store, "append_operations", note_time_after)
-        monkeypatch.setattr(berlin.node.replicator.clocks, "_wall_clock", lambda: NOW * 1_000_000)
+        monkeypatch.setattr(berlin.node.replicator._machinery.clocks, "_wall_clock", lambda: NOW * 1_000_000)
         await berlin.post("/keys/n", **INCREMENT, observed=etag, request_id=request_id, expires_after=30)
         assert left == [30]
         monkeypatch.undo()

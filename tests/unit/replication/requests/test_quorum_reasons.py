@@ -134,7 +134,7 @@ async def test_a_newcomer_that_needs_a_snapshot_is_catching_up(monkeypatch):
         a._core.compacted(a.journal.store.floor)  # as the next gossip round does
         async with node_of(network, "b") as b:
             merged = anyio.Event()
-            monkeypatch.setattr(b.replicator, "merge_states", lambda _states, **_: merged.wait())
+            monkeypatch.setattr(b.replicator._machinery, "merge_states", lambda _states, **_: merged.wait())
             b.add_peer("a")
             try:
                 await error_with("b is catching up: it needs a snapshot", lambda: write(a, 2, 0.02))

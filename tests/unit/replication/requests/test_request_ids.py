@@ -227,7 +227,7 @@ def small(monkeypatch):
 
 
 def set_time(replica, seconds):
-    replica.replicator._requests._wall_clock = lambda: seconds * 1_000_000
+    replica.replicator._machinery._requests._wall_clock = lambda: seconds * 1_000_000
 
 
 async def receipts(replica):

@@ -65,7 +65,7 @@ async def test_missing_causes_are_forgotten_ones_once_0_2_4_has_given_notice(arr
     store = await new_store("c~01")
     async with running(log_id="d~01") as d:
         await d.store.receive([notice])
-        states = (await d.replicator.export_states("", 10**6)).states
+        states = (await d.replicator._machinery.export_states("", 10**6)).states
     if arrival == "stored state":
         await store.save_states(states, checkpoint=0)
     await store.install_snapshot(VersionVector({A: 1}))
@@ -75,7 +75,7 @@ async def test_missing_causes_are_forgotten_ones_once_0_2_4_has_given_notice(arr
         if arrival == "log":
             await store.receive([notice])
         elif arrival == "snapshot":
-            await c.replicator.merge_states(states)
+            await c.replicator._machinery.merge_states(states)
         assert await value_of(c, "k", ORSet) == {"tea"}
 
 

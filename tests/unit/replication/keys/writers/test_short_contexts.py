@@ -35,7 +35,7 @@ async def test_a_removal_that_names_one_log_removes_what_its_earlier_logs_added(
         await b.replicator.update("k", ORSet, lambda items: items.remove(0))
         [change] = b.store.commits[-1]
         assert change.observed == {"a~05": 1}
-        assert len((await b.replicator.in_full(change)).observed) == 5
+        assert len((await b.replicator._machinery.in_full(change)).observed) == 5
         await send(b.store, c.store)
         assert await value(c, "k") == {1, 2, 3, 4}
         version = (await b.replicator.get("k", ORSet)).version

@@ -10,7 +10,7 @@ from crdts import GCounter
 from replication import node as node_module
 from replication.core.links.peer_reports import confirmed_in
 from replication.engine import greeting
-from replication.keys.replicator import Replicator
+from replication.keys.machinery import KeyMachinery
 from replication.operation import confirmations, unsynced
 from tests.unit.replication.nodes.operation.clusters import Cluster, add, in_virtual_time, removed
 
@@ -63,7 +63,7 @@ async def test_of_many_members_the_one_with_the_newest_confirmation_is_remembere
 @in_virtual_time
 async def test_unsynced_keys_are_found_on_every_page_of_the_states(cluster, monkeypatch):
     monkeypatch.setattr(unsynced, "PAGE_KEYS", 2)
-    monkeypatch.setattr(node_module, "Replicator", partial(Replicator, log_kept_bytes=0))
+    monkeypatch.setattr(node_module, "KeyMachinery", partial(KeyMachinery, log_kept_bytes=0))
     device = await cluster.start("device")
     for key in "abcde":
         await device.replicator.update(key, GCounter, GCounter.increment)

@@ -44,7 +44,7 @@ async def waits_during_cleanup(node) -> int:
 
 async def count_all(node, **options) -> None:
     """Write all keys. From now on, the node's wall clock follows the virtual time."""
-    node.replicator.clocks._wall_clock = lambda: int((START + anyio.current_time()) * 1_000_000)
+    node.replicator._machinery.clocks._wall_clock = lambda: int((START + anyio.current_time()) * 1_000_000)
     await asyncio.gather(*[node.replicator.update(key, GCounter, GCounter.increment, **options) for key in KEYS])
 
 
@@ -101,7 +101,7 @@ async def test_other_tasks_run_while_the_expired_keys_that_wait_are_checked(clus
     a = await without_its_other_member(cluster)
     await count_all(a, expires_after=30)
     await anyio.sleep(60)
-    evidence, stretches = a.replicator._expiring._evidence, [0]
+    evidence, stretches = a.replicator._machinery._expiring._evidence, [0]
 
     def counting(*arguments):
         if not stretches[-1]:
@@ -109,6 +109,6 @@ async def test_other_tasks_run_while_the_expired_keys_that_wait_are_checked(clus
         stretches[-1] += 1
         return evidence(*arguments)
 
-    a.replicator._expiring._evidence = counting
+    a.replicator._machinery._expiring._evidence = counting
     await anyio.sleep(expiring.RETRY_SECONDS)
     assert max(stretches) <= expiring.AT_ONCE_MAX < sum(stretches)

@@ -9,8 +9,9 @@ import pytest
 
 from calliope import StorageError, StorageFullError
 from crdts import GCounter, ORSet
-from replication import HandoverError, Node, Replicator, Settings
+from replication import HandoverError, Node, Settings
 from replication.keys.key_space import KeySpace
+from replication.keys.machinery import KeyMachinery
 from replication.keys.names import SEALS
 from replication.transports.memory import MemoryNetwork
 from tests.helpers.samples import for_each_sample
@@ -22,8 +23,8 @@ from tests.unit.replication.nodes.operation.clusters import add, elements, in_vi
 
 @pytest.fixture
 def virtual_wall_clock(monkeypatch):
-    replicator = partial(Replicator, wall_clock=lambda: int(anyio.current_time() * 1e6))
-    monkeypatch.setattr("replication.node.Replicator", replicator)
+    replicator = partial(KeyMachinery, wall_clock=lambda: int(anyio.current_time() * 1e6))
+    monkeypatch.setattr("replication.node.KeyMachinery", replicator)
 
 
 async def records_after_upkeep(*nodes):
@@ -135,7 +136,7 @@ async def test_a_seal_from_an_unfinished_snapshot_does_not_count(cluster):
     await c.replicator.checkpoint()
     a = await cluster.start("a")
     cluster.part("a", "c")
-    await a.replicator.merge_states(await c.journal.store.states(prefix=SEALS, limit=1))
+    await a.replicator._machinery.merge_states(await c.journal.store.states(prefix=SEALS, limit=1))
     await a.remove("b")
     await a.replicator.delete("set")
     assert await records_after_upkeep(a) == ["set"]
@@ -326,7 +327,7 @@ async def test_the_search_after_a_seal_builds_only_the_keys_that_can_be_forgotte
         return Node.open(url, replica_id=name, transport=transport, peers=["a"], settings=settings)
 
     async def delete_two_keys(node):
-        await node.replicator._upkeep.stop_writing()  # or it would forget them itself
+        await node.replicator._machinery._upkeep.stop_writing()  # or it would forget them itself
         for key in (f"of/{node.replica_id}/1", f"of/{node.replica_id}/2"):
             await node.replicator.update(key, GCounter, GCounter.increment)
             await node.replicator.delete(key, replicas=2, timeout=60)

@@ -18,7 +18,7 @@ from crdts import ORSet, VersionVector
 from replication import Node, QuorumTimeoutError, ReplicaRemovedError
 from replication import node as node_module
 from replication.core.links.peer_reports import CONFIRMED
-from replication.keys.replicator import Replicator
+from replication.keys.machinery import KeyMachinery
 from replication.operation.confirmations import RETRY_SECONDS
 from replication.operation.syncing import PATIENCE_SECONDS
 from replication.transports.memory import MemoryConnection
@@ -127,7 +127,7 @@ async def test_a_restored_hub_takes_its_confirmations_back_also_for_a_forgotten_
 
 @in_virtual_time
 async def test_changes_that_have_left_the_log_are_found_among_the_states(cluster, monkeypatch):
-    monkeypatch.setattr(node_module, "Replicator", partial(Replicator, log_kept_bytes=0))
+    monkeypatch.setattr(node_module, "KeyMachinery", partial(KeyMachinery, log_kept_bytes=0))
     device = await cluster.start("device")
     await write(device, "a", "b")
     await anyio.sleep(10)

@@ -21,11 +21,7 @@ LEFT_OUT = {
     "calliope.domain.Repository": "has_written",
     "calliope.domain.InMemory": f"{TARGET} rebuilding switch",
     "calliope.domain.AtLeastOnce": f"{TARGET} batch for_another_run has_missed_replay note_missed_replay queued",
-    "calliope.domain.SqlView": (
-        f"{TARGET} claim columns scratch snapshot"
-        " erase_deleted has_place is_replaced locate offset_and_lineage place purge"
-        " rebuilding switch switch_after view_id"
-    ),
+    "calliope.domain.SqlView": f"{TARGET} rebuilding switch",
     "replication.http_api.Tokens": "admit find freeze has watched",
 }
 

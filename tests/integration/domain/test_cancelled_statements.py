@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 @pytest.mark.parametrize("is_writer", [False, True])
 async def test_every_task_ends_after_a_cancelled_statement(tmp_path, is_writer):
     async with SqlView(tmp_path / "view.db", "CREATE TABLE IF NOT EXISTS number (n INTEGER)") as view:
-        await view.claim("numbers")
+        await view._claim("numbers")
         before = asyncio.all_tasks()
         with anyio.CancelScope() as scope:
             if is_writer:

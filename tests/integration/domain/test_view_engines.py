@@ -120,7 +120,7 @@ async def test_a_view_in_a_translated_schema_works_and_refuses_a_rebuild(club, c
             async with view.reading() as connection:
                 assert (await connection.execute(select(SALE.c.size))).all() == [("S",)]
     async with view:
-        await view.erase_deleted()
+        await view._erase_deleted()
         assert await view.fetch(f"SELECT reltuples FROM pg_class WHERE oid = '{tenant}.sale'::regclass") == [(1,)]
     await execute(f"DROP TABLE {tenant}.sale")
     async with view:

@@ -114,7 +114,7 @@ async def test_a_view_is_rebuilt_and_a_cancelled_query_ends_on_the_server(pair, 
         projection = sales(journal, view)
         await projection.catch_up()
         await projection.rebuild()
-        await view.erase_deleted()
+        await view._erase_deleted()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(view.fetch, "SELECT pg_sleep(600)")
             await until(lambda: place.signal("pid", "wait_event = 'PgSleep'"))  # so the event loop runs meanwhile

@@ -101,7 +101,7 @@ async def deploy(database):
 async def erase(database):
     with anyio.fail_after(PATIENCE_SECONDS):
         async with SqlView(database.url, SEATS) as view:
-            await view.erase_deleted()
+            await view._erase_deleted()
 
 
 @pytest.mark.parametrize("place", ["the table", "its long values", "a table that it refers to"])

@@ -19,4 +19,4 @@ async def test_each_of_many_deployments_gets_its_table_and_replaces_the_one_befo
 
     for version, is_replaced in {1: False, 3: True, 4: False}.items():  # the first definition is forgotten
         async with SqlView(shop.database, definitions[version]) as view:
-            assert await view.is_replaced("sales") == is_replaced
+            assert await view._is_replaced("sales") == is_replaced

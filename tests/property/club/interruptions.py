@@ -35,7 +35,7 @@ WRITES: dict[type, tuple[str, ...]] = {
     Keyring: ("add", "destroy"),
     Table: ("begin", "delete", "park"),
     FrozenFile: ("freeze",),
-    sql_view.SqlView: ("erase_deleted",),
+    sql_view.SqlView: ("_erase_deleted",),
 }
 """The coroutines that are points. So is each commit that changes a view."""
 

@@ -117,7 +117,7 @@ class ViewReport:
         name: the projection.
         program: the worker's process, if the view ends with it; see `this_program`.
         report: what the view reflects.
-        place: where it is; see `Claimable.locate`.
+        place: where it is; see `Claimable._locate`.
     """
 
     name: str

@@ -85,7 +85,7 @@ async def test_a_role_that_cannot_follow_them_names_all(people, pair, caplog):
     url = f"postgresql://postgres@/shop?host={pair.primary.folder}"
     sql(url, "REVOKE SELECT ON pg_rewrite FROM PUBLIC")
     try:
-        await people.target.erase_deleted()
+        await people.target._erase_deleted()
     finally:
         sql(url, "GRANT SELECT ON pg_rewrite TO PUBLIC")
     assert "'further', 'unrelated'] may keep data" in caplog.text

@@ -192,8 +192,8 @@ async def test_new_workers_agree_on_the_id_of_their_view(tmp_path, options):
     engine, found = create_async_engine(f"sqlite+aiosqlite:///{tmp_path}/view.db", **options), set()
 
     async def start(view):
-        await view.claim("sold")
-        found.add(await view.view_id("sold", create=True))
+        await view._claim("sold")
+        found.add(await view._view_id("sold", create=True))
 
     async with AsyncExitStack() as stack:
         views = [await stack.enter_async_context(SqlView(engine, LOG)) for _ in range(4)]

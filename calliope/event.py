@@ -11,16 +11,7 @@ from weakref import WeakValueDictionary, ref
 
 from calliope.limits import TAG_BYTES_MAX, TYPE_NAME_BYTES_MAX, checked_number, checked_text
 
-__all__ = [
-    "EventDefinition",
-    "Upcast",
-    "decorated_classes",
-    "definition_of",
-    "event",
-    "place_of",
-    "redefines",
-    "type_attribute",
-]
+__all__ = ["definition_of", "event"]
 
 C = TypeVar("C", bound=type)
 

@@ -19,7 +19,7 @@ except ModuleNotFoundError as error:
     message = "calliope.telemetry needs OpenTelemetry; install it with: pip install 'calliope-streams[tracing]'"
     raise ModuleNotFoundError(message, name=error.name) from error
 
-__all__ = ["Telemetry", "trace_calls"]
+__all__ = ["trace_calls"]
 
 _FIELDS = ("traceparent", "tracestate")
 

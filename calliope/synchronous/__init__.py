@@ -4,16 +4,13 @@
 any other call from a thread into an event loop. Read `journal.py` first.
 """
 
-from calliope.synchronous.bridge import Bridge, P, background_loop, bridge_to_this_loop
+from calliope.synchronous.bridge import Bridge, background_loop, bridge_to_this_loop
 from calliope.synchronous.handles import Attached, SyncDecisions, SyncEventStream, SyncProjection, SyncRepository
-from calliope.synchronous.iteration import CHUNK
 from calliope.synchronous.journal import SyncJournal
 
 __all__ = [
-    "CHUNK",
     "Attached",
     "Bridge",
-    "P",
     "SyncDecisions",
     "SyncEventStream",
     "SyncJournal",

@@ -5,8 +5,8 @@ import typing
 from crdts.support.on_demand import offer as _offer
 
 if typing.TYPE_CHECKING:
-    from crdts.counters.plain import GCounter, PNCounter, check_amount, checked_amount
+    from crdts.counters.plain import GCounter, PNCounter
 
-_offer(__name__, {".plain": "GCounter PNCounter check_amount checked_amount"})
+_offer(__name__, {".plain": "GCounter PNCounter"})
 
-__all__ = ["GCounter", "PNCounter", "check_amount", "checked_amount"]
+__all__ = ["GCounter", "PNCounter"]

@@ -27,7 +27,7 @@ from replication.http_api.page.routes import HEADERS, add_page, show_file
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.protocol import protocol_of
 from replication.http_api.rights import Rights
-from replication.http_api.tokens import TOKEN, TOKEN_BYTES_MIN, Access, AccessRequest, Token, Tokens, tokens_of
+from replication.http_api.tokens import TOKEN, Access, AccessRequest, Token, Tokens, tokens_of
 from replication.http_api.traffic import TRAFFIC, Traffic
 from replication.node import Node
 from replication.transports.listening import listening
@@ -35,13 +35,8 @@ from replication.transports.server_log import ServerLog
 from replication.transports.strangers import Strangers
 
 __all__ = [
-    "ASKING_SECONDS",
     "CONNECTIONS_MAX",
-    "ENDING_SECONDS",
     "HEADERS",
-    "IDLE_SECONDS",
-    "REFUSALS_MAX",
-    "TOKEN_BYTES_MIN",
     "Access",
     "AccessRequest",
     "IsBeyondLimit",
@@ -53,11 +48,9 @@ __all__ = [
     "Tokens",
     "answer",
     "application",
-    "checked_place",
     "guarded",
     "serving",
     "serving_application",
-    "serving_journal",
     "show_file",
 ]
 

@@ -17,7 +17,7 @@ from calliope.runtime.waking import wait_forever
 from replication.errors import ConnectionLostError, PeerRefusedError
 from replication.transports.protocol import Connection, Transport
 
-__all__ = ["PATIENCE_SECONDS", "Listener", "Network", "TransportContract", "next_of", "rest_of"]
+__all__ = ["TransportContract"]
 
 PATIENCE_SECONDS = 20.0
 """The time after which a test that waits for a message fails."""

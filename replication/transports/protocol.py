@@ -17,7 +17,7 @@ connection could acknowledge what the peer does not hold any more. A transport t
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, runtime_checkable
 
-__all__ = ["DEFAULT_CLUSTER", "Accept", "Connection", "Line", "Secret", "Transport", "line_of"]
+__all__ = ["Accept", "Connection", "Transport"]
 
 DEFAULT_CLUSTER = "calliope"
 

@@ -1,4 +1,4 @@
-"""Each name that a public module exports is in the reference, except in the modules that are listed here."""
+"""Each name that a public module exports is in the reference."""
 
 import re
 from collections.abc import Iterator
@@ -12,18 +12,13 @@ from tests.architecture.public_names import public_modules, public_names
 
 pytestmark = pytest.mark.slow
 
-INCOMPLETE = """
-    calliope.event calliope.event_log.reading calliope.limits calliope.payload calliope.synchronous calliope.telemetry
-    crdts.counters replication.errors replication.http_api.page.settings
-    replication.http_api.server replication.testing.transport_contract replication.transports.memory
-    replication.transports.protocol replication.transports.websocket
-"""
-"""The modules that also export names that the reference lacks. Unlist or document those names, and add no module."""
-
 
 def shown() -> Iterator[tuple[int, str]]:
-    """Yield what the blocks of the reference show. An object counts whichever module exports it."""
+    """Yield what the reference's blocks and limits show. An object counts whichever module exports it."""
     text = "".join(page.read_text() for page in (ROOT / "docs" / "reference").rglob("*.md"))
+    for path, name in re.findall(r"`([\w.]+)\.(\w+_MAX)`", (ROOT / "docs" / "reference" / "limits.md").read_text()):
+        if path in public_modules():
+            yield id(getattr(import_module(path), name)), name
     for path, options in re.findall(r"^::: (\S+)\n((?:    .*\n)*)", text, re.MULTILINE):
         if path not in MODULES:
             yield id(resolve_name(path)), path.rpartition(".")[2]
@@ -38,4 +33,4 @@ def test_the_reference_shows_each_exported_name():
     for module in map(import_module, public_modules()):
         if names := [each for each in public_names(module) if (id(getattr(module, each)), each) not in in_reference]:
             missing[module.__name__] = names
-    assert set(missing) == set(INCOMPLETE.split()), missing
+    assert missing == {}, "unlist these names, or document them"

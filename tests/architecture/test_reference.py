@@ -22,6 +22,8 @@ LEFT_OUT = {
     "calliope.domain.InMemory": f"{TARGET} rebuilding switch",
     "calliope.domain.AtLeastOnce": f"{TARGET} batch for_another_run has_missed_replay note_missed_replay queued",
     "calliope.domain.SqlView": f"{TARGET} rebuilding switch",
+    "replication.transports.memory.MemoryNetwork": "connected forget leave lets_through listen",
+    "replication.transports.websocket.WebSocketTransport": "aclose connect refusals replace_credentials start",
     "replication.http_api.Tokens": "admit find freeze has watched",
 }
 

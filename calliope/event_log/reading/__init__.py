@@ -8,8 +8,6 @@ from calliope.event_log.reading.compressed import uncompressed
 from calliope.event_log.reading.csv_rows import read_csv
 from calliope.event_log.reading.json_rows import read_json_lines
 from calliope.event_log.reading.reader import LogReader
-from calliope.event_log.reading.table import NAMES_SHOWN_MAX
-from calliope.event_log.reading.text import LINE_BYTES_MAX
 from calliope.event_log.reading.xes import read_xes
 
-__all__ = ["LINE_BYTES_MAX", "NAMES_SHOWN_MAX", "LogReader", "read_csv", "read_json_lines", "read_xes", "uncompressed"]
+__all__ = ["LogReader", "read_csv", "read_json_lines", "read_xes", "uncompressed"]

@@ -11,7 +11,7 @@ from calliope.inspection.lag_search import LagSearch
 from calliope.journal import Journal
 from replication.http_api.answers import RefusedRequestError
 
-__all__ = ["JOURNAL", "SETTINGS", "PageSettings", "check_changes_allowed"]
+__all__ = ["PageSettings"]
 
 
 @dataclass(frozen=True)

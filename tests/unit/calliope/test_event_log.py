@@ -24,7 +24,7 @@ from calliope.event_log import (
     reader_of,
 )
 from calliope.event_log.columns import EXPORTED_JSON_LINES
-from calliope.event_log.reading import LINE_BYTES_MAX
+from calliope.event_log.reading.text import LINE_BYTES_MAX
 from calliope.stores.memory import MemoryStore
 from calliope.stores.protocol import AppendRequest, EventStore
 from calliope.stores.record import StoredRecord

@@ -33,7 +33,7 @@ async def carry_out(replica, *works, meanwhile=lambda lane: None) -> list[Action
     core = core_of(store)
     lane = PersistLane(core, store, StagingArea(store), lambda: 0.0, actions.append, lambda: None)
     async with anyio.create_task_group() as tasks:
-        await lane.start(replica.replicator)
+        await lane.start(replica.replicator._machinery)
         for work in (*works, Effects(persist=[Remember("end", None)], announce=[END])):
             lane.do(work)
         meanwhile(lane)

@@ -1,5 +1,6 @@
-"""`python -m benchmarks.helpers.usual_calls FOLDER COUNT`: prints the CPU microseconds of the usual calls, as JSON.
+"""`python -m benchmarks.helpers.usual_calls FOLDER`: measures calls when it is asked to.
 
+It prints the names of its calls as JSON, then answers each line `[NAME, COUNT]` with the CPU microseconds of one call.
 It measures the Calliope in the current directory, so it uses only what the last release has too.
 """
 
@@ -7,10 +8,12 @@ import asyncio
 import json
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections import Counter
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
+from benchmarks.helpers.main_calls import Call, main_calls, one_by_one
 from benchmarks.helpers.ordering import ItemAdded, add_up
 from benchmarks.helpers.orders import FORMS, LINES, DataclassOrder, decide, evolve, line
 from calliope import Journal, Query
@@ -18,13 +21,9 @@ from calliope.domain import Decider, Repository
 from crdts import LWWMap, PNCounter
 from replication import Node
 
-Call = Callable[[int], Awaitable[object]]
 
-
-async def _calls_of_streams(memory: Journal, file: Journal) -> dict[str, Call]:
-    stream, lone, long = (
-        each.event_stream(name, ItemAdded) for each, name in ((memory, "a"), (file, "a"), (file, "b"))
-    )
+async def _calls_of_streams(memory: Journal) -> dict[str, Call]:
+    stream, long = (memory.event_stream(name, ItemAdded) for name in "ab")
     await long.persist(list(map(line, range(1_000))))
 
     async def append(number: int) -> None:
@@ -33,8 +32,7 @@ async def _calls_of_streams(memory: Journal, file: Journal) -> dict[str, Call]:
 
     return {
         "persist": lambda number: stream.persist(line(number)),
-        "persist on SQLite": lambda number: lone.persist(line(number)),
-        "replay 1,000 events on SQLite": lambda _: long.query().run_fold(0, add_up),
+        "replay 1,000 events": lambda _: long.query().run_fold(0, add_up),
         "read, and append on a condition": append,
     }
 
@@ -63,26 +61,24 @@ def _calls_of_keys(node: Node) -> dict[str, Call]:
     }
 
 
-async def _microseconds(call: Call, count: int) -> float:
-    """Return the lowest of three rounds. The first includes the calls whose states are checked."""
-    rounds = []
-    for start in range(0, 3 * count, count):
-        began = time.process_time()
-        for number in range(start, start + count):
-            await call(number)
-        rounds.append(time.process_time() - began)
-    return min(rounds) / count * 1e6
-
-
-async def _main(folder: Path, count: int) -> None:
+async def _main(folder: Path) -> None:
     async with (
         Journal.open("memory://") as memory,
-        Journal.open(folder / "journal.db") as file,
         Node.open("memory://", replica_id="a") as node,
+        AsyncExitStack() as stack,
     ):
-        calls = await _calls_of_streams(memory, file) | await _calls_of_aggregates(memory) | _calls_of_keys(node)
-        print(json.dumps({name: await _microseconds(call, count) for name, call in calls.items()}))
+        calls = await _calls_of_streams(memory) | await _calls_of_aggregates(memory) | _calls_of_keys(node)
+        batches = {f"{name}, in memory": one_by_one(call) for name, call in calls.items()}
+        batches |= await main_calls(folder, stack)
+        print(json.dumps(list(batches)), flush=True)
+        done: Counter[str] = Counter()
+        while asked := await asyncio.to_thread(sys.stdin.readline):
+            name, count = json.loads(asked)
+            began = time.process_time()
+            await batches[name](range(done[name], done[name] + count))
+            print((time.process_time() - began) / count * 1e6, flush=True)
+            done[name] += count
 
 
 if __name__ == "__main__":
-    asyncio.run(_main(Path(sys.argv[1]), int(sys.argv[2])))
+    asyncio.run(_main(Path(sys.argv[1])))

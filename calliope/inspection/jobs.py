@@ -18,12 +18,16 @@ from calliope.events.recorded_event import RecordedEvent
 from calliope.inspection.followers import Follower, followers_of
 from calliope.inspection.lag_search import LagSearch
 from calliope.journal import Journal
+from calliope.limits import STREAM_ID_BYTES_MAX
 
 JOBS_MAX = 1_000
 """How many jobs of one scheduler, and how many timers of one set, are shown."""
 
 RUNS_MAX = 10
 """How many successful runs are shown, and how many failed ones."""
+
+_EXTRA = "/now-"
+"""Stands between the id of a job and a time in the id of an additional run."""
 
 _Ended = JobSucceeded | JobFailed
 
@@ -41,6 +45,21 @@ class KnownJob:
 
     scheduler: str
     job: Job
+
+
+@dataclass(frozen=True)
+class ExtraRuns:
+    """The additional runs of a job, from `run_now`, that have ended.
+
+    Attributes:
+        succeeded: the number of successful runs.
+        failed: the number of failed runs.
+        error: the error of the last failed run, or None.
+    """
+
+    succeeded: int
+    failed: int
+    error: str | None
 
 
 @dataclass(frozen=True)
@@ -113,6 +132,18 @@ async def jobs_of(journal: Journal, *, complete: bool = False) -> list[KnownJob]
                 jobs.append(KnownJob(name, _shown(job)))
         found += jobs
     return found
+
+
+async def extra_runs_of(journal: Journal, known: KnownJob) -> ExtraRuns:
+    """Count the additional runs of a job that the journal still has. Each is a job of its own."""
+    streams, beginning = JobStreams(journal, known.scheduler), known.job.job_id + _EXTRA
+    prefix = f"{reserved_name('job', known.scheduler)}:{beginning}"
+    if len(prefix.encode()) > STREAM_ID_BYTES_MAX:  # `run_now` refuses this job
+        return ExtraRuns(0, 0, None)
+    ids = await journal.streams(prefix).map(lambda each: beginning + each.stream_id.removeprefix(prefix)).run_collect()
+    jobs = [job for job_id in ids if (job := await streams.load(job_id)) is not None]
+    error = next((job.error for job in reversed(jobs) if job.failed), None)
+    return ExtraRuns(sum(job.succeeded for job in jobs), sum(job.failed for job in jobs), error)
 
 
 async def latest_runs(journal: Journal, *, all_failures: bool = False) -> list[EndedRun]:
@@ -217,6 +248,6 @@ async def run_now(journal: Journal, scheduler: str, job_id: str, now: datetime) 
     job = await Scheduler(journal, scheduler).job(job_id)
     if job is None:
         raise LookupError(f"scheduler {scheduler!r} has no job {job_id!r}")
-    single_id = f"{job_id}/now-{now.isoformat(timespec='milliseconds')}"
+    single_id = f"{job_id}{_EXTRA}{now.isoformat(timespec='milliseconds')}"
     await Scheduler(journal, scheduler).schedule(single_id, job.task, Once(now), data=job.data)
     return single_id

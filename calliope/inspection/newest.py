@@ -1,5 +1,6 @@
 """The newest events of a journal or a stream, in parts that a web page can wait for."""
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 import anyio
@@ -11,6 +12,7 @@ from calliope.journal import Journal
 from calliope.stores.record import Selection
 from calliope.streams.backwards import page_backwards
 from calliope.streams.decoding import recorded_event_decoder
+from calliope.streams.reading import PAGE_RECORDS_MAX
 
 SEARCH_SECONDS = 0.5
 """After how many seconds a search pauses, unless its caller chooses otherwise."""
@@ -37,6 +39,7 @@ async def newest_records(
     limit: int,
     before: int | None = None,
     hides_own: bool = False,
+    matches: Callable[[RecordedEvent[None]], bool] | None = None,
     seconds: float = SEARCH_SECONDS,
 ) -> Newest:
     """Return the newest events of a journal that match, as plain data.
@@ -47,14 +50,18 @@ async def newest_records(
         limit: how many events at most.
         before: only events before this position; to continue a search, `searched + 1` of its last part.
         hides_own: leave out the events that Calliope writes for processes, jobs and timers.
+        matches: a further condition, which gets each event without its data.
         seconds: the search pauses after the page during which this time ends.
     """
     end = await journal.head() if before is None else before - 1
     decode = recorded_event_decoder(_plain_data, journal.id).decode
     found: list[RecordedEvent[UntypedEvent]] = []
-    ends_at = anyio.current_time() + seconds
+    ends_at, page_records = anyio.current_time() + seconds, limit
     while end:
-        records, end = await page_backwards(journal.store, selection, until=end, limit=limit)
+        records, end = await page_backwards(journal.store, selection, until=end, limit=page_records)
+        if matches is not None:
+            records = [each for each in records if matches(RecordedEvent(each, None, journal.id))]
+            page_records = min(page_records * 2, PAGE_RECORDS_MAX)
         found += [decode(each) for each in records if not (hides_own and each.stream_id.startswith("calliope:"))]
         if len(found) >= limit:
             return Newest(found[:limit], found[limit - 1].position - 1)

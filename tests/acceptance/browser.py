@@ -61,6 +61,23 @@ def opened_page(url: str, patience_seconds: float, **options: Any) -> Iterator[A
     assert complaints == []
 
 
+def select(element: Any) -> None:
+    """Select the text of an element, as a reader who wants to copy it."""
+    element.evaluate("element => getSelection().selectAllChildren(element)")
+
+
+def selected_text(page: Any) -> str:
+    """Return the text that is selected on a page."""
+    return page.evaluate("getSelection().toString()")
+
+
+def await_answers(page: Any, url: str, count: int = 2) -> None:
+    """Wait for further answers from URLs that match a pattern. A page that polls has shown all but the last one."""
+    for _ in range(count):
+        with page.expect_response(url):
+            pass
+
+
 def _is_complaint(said: Any) -> bool:
     """Return whether a console message is an error. Failed requests do not count, because the page handles them."""
     return said.type == "error" and not said.text.startswith("Failed to load resource")

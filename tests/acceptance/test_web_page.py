@@ -152,14 +152,18 @@ def test_a_user_finds_out_why_a_projection_stands_still_and_resumes_it(page, pro
     expect(notice).to_contain_text("KeyError: '<b>chair</b>'")
     expect(page.locator("main b")).to_have_count(0)  # a user's text is text
     expect(notice.locator("pre").first).to_have_text("KeyError: '<b>chair</b>'")  # the reason comes first
-    notice.get_by_role("button", name="Retry").click()
+    requests = []
+    page.on("request", lambda request: requests.append(request.method))
+    notice.get_by_role("button", name="Retry").dblclick()
     expect(notice).to_contain_text("The retry failed too.")
+    assert requests.count("POST") == 1
     program.prices["<b>chair</b>"] = 80
     notice.get_by_role("button", name="Retry").click()
     expect(page.get_by_text("No event is parked.")).to_be_visible()
     page.once("dialog", lambda question: question.accept())
     page.get_by_role("button", name="Rebuild").click()
     expect(page.get_by_text("The last rebuild failed: AtLeastOnce cannot be rebuilt")).to_be_visible()
+    expect(page.get_by_role("status")).to_contain_text("The rebuild of sales has failed.")
 
 
 @in_one_scheme

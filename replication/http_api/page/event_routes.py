@@ -1,5 +1,6 @@
 """`/ui/data/…`: streams and events for the web page."""
 
+from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any
 
@@ -12,6 +13,8 @@ from calliope.inspection.activity import activity_of
 from calliope.inspection.application_streams import application_streams
 from calliope.inspection.newest import newest_of_stream, newest_records
 from calliope.inspection.related import neighbours_of, record_at, related_records
+from calliope.inspection.search import Widened, begins_a_stream, streams_containing, widened
+from calliope.stores.protocol import StreamSummary
 from calliope.streams.selecting import selection_of
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer, refusing
@@ -27,8 +30,8 @@ from replication.http_api.route_declarations import AFTER, FEED, takes
 EVENTS = 50
 STREAMS = 200
 
-SEARCH = ("prefix", "type", "tag", "since", "until", "before", "own")
-"""The parameters of a search for events."""
+SEARCH = ("prefix", "type", "tag", "since", "until", "before", "own", "widen", "stream")
+"""The parameters of a search for events. With `widen`, `stream`, `type` and `tag` may be parts of names."""
 
 HIDE_OWN = "hide_own"
 """The parameter that leaves out the streams that Calliope writes for itself."""
@@ -46,20 +49,17 @@ async def show_activity(request: web.Request) -> web.Response:
 @routes.get(f"{PAGE}/data/streams")
 @needs(READ_PREFIX)
 async def show_streams(request: web.Request) -> web.Response:
-    """List streams in the order of their ids."""
-    check_parameters(request, "prefix", "after", HIDE_OWN)
+    """List streams in the order of their ids. `stream` is the beginning of their ids, or else a part of them."""
+    check_parameters(request, "prefix", "stream", "after", HIDE_OWN)
+    journal, within, text = request.app[JOURNAL], prefix_in(request), text_in(request, "stream")
     streams = application_streams if HIDE_OWN in request.query else Journal.streams
     with refusing():
-        source = streams(request.app[JOURNAL], prefix_in(request), text_in(request, "after"))
-    return answer(
-        await page(
-            "streams",
-            source,
-            STREAMS,
-            lambda each: {"stream_id": each.stream_id, "kind": each.kind, "events": each.sequence_number},
-            lambda each: each.stream_id,
-        )
-    )
+        is_widened = bool(text) and not await begins_a_stream(journal, text, within)
+        source = streams(journal, within if is_widened else max(text, within, key=len), text_in(request, "after"))
+    if not is_widened:
+        return answer(await page("streams", source, STREAMS, _stream_as_json, lambda each: each.stream_id))
+    found, last = await streams_containing(source, text, limit=STREAMS)
+    return answer({"streams": [_stream_as_json(each) for each in found], "next": last, "is_widened": True})
 
 
 @routes.get(f"{PAGE}/data/events")
@@ -72,16 +72,28 @@ async def show_events(request: web.Request) -> web.Response:
     since, until = _time(request, "since"), _time(request, "until")
     with refusing():
         selection = selection_of(query.getall("tag", []), query.getall("type", []), prefix_in(request), since, until)
+        texts = Widened()
+        if "widen" in query:
+            selection, texts = await widened(journal, selection, text_in(request, "stream"))
+    widened_names = [name for name, text in asdict(texts).items() if text]
     shows_own = (
         "own" in query
         or selection.prefix.startswith("calliope:")
         or any(name.startswith("calliope.") for name in selection.types)
     )
-    found = await newest_records(journal, selection, limit=EVENTS, before=before, hides_own=not shows_own)
+    found = await newest_records(
+        journal,
+        selection,
+        limit=EVENTS,
+        before=before,
+        hides_own=not shows_own,
+        matches=texts.matches if widened_names else None,
+    )
     return answer(
         {
             "events": [record_as_json(record) for record in found.records],
             "next": found.searched + 1 if found.searched else None,
+            "widened": widened_names,
         }
     )
 
@@ -96,7 +108,7 @@ async def show_stream(request: web.Request) -> web.Response:
     is_complete = len(found) < EVENTS or found[-1].sequence_number == 1
     return answer(
         {
-            "events": [record_as_json(record) for record in found],
+            "events": [record_as_json(record) | {"writer": _writer_of(record)} for record in found],
             "next": None if is_complete else found[-1].sequence_number,
         }
     )
@@ -136,6 +148,15 @@ async def follow(request: web.Request) -> web.StreamResponse:
         after, prefix=prefix_in(request), event_type=UntypedEvent, skip_removed=True
     )
     return await feed(request, source.map(_announced))
+
+
+def _stream_as_json(stream: StreamSummary) -> dict[str, Any]:
+    return {"stream_id": stream.stream_id, "kind": stream.kind, "events": stream.sequence_number}
+
+
+def _writer_of(record: RecordedEvent[UntypedEvent]) -> str:
+    """Return the name under which versions count an event, such as `berlin~4a676c5c`; empty in a plain stream."""
+    return record._record.writer  # noqa: SLF001 - users need only the replica id
 
 
 def _announced(record: RecordedEvent[UntypedEvent]) -> tuple[Bookmark, dict[str, Any]]:

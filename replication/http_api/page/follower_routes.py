@@ -11,7 +11,16 @@ from calliope.domain.parked import ParkedEvents
 from calliope.domain.projections.reports import Disorder
 from calliope.domain.reacting.parked import Parked
 from calliope.inspection.followers import followers_of, request_rebuild
-from calliope.inspection.jobs import JOBS_MAX, KnownJob, jobs_of, latest_runs, run_now, timers_of
+from calliope.inspection.jobs import (
+    JOBS_MAX,
+    ExtraRuns,
+    KnownJob,
+    extra_runs_of,
+    jobs_of,
+    latest_runs,
+    run_now,
+    timers_of,
+)
 from calliope.inspection.outboxes import outboxes_of
 from calliope.inspection.processes import PROCESSES_MAX, waiting_processes
 from calliope.runtime.instants import datetime_of
@@ -150,7 +159,7 @@ async def show_jobs(request: web.Request) -> web.Response:
     journal = request.app[JOURNAL]
     return answer(
         {
-            "jobs": [_job_as_json(each) for each in await jobs_of(journal)],
+            "jobs": [_job_as_json(each, await extra_runs_of(journal, each)) for each in await jobs_of(journal)],
             "runs": msgspec.to_builtins(await latest_runs(journal)),
             "timers": msgspec.to_builtins(await timers_of(journal)),
             "limit": JOBS_MAX,
@@ -187,7 +196,7 @@ def _parked_as_json(parked: Parked) -> dict[str, Any]:
     return {name: getattr(parked, name) for name in shown}
 
 
-def _job_as_json(known: KnownJob) -> dict[str, Any]:
+def _job_as_json(known: KnownJob, extra_runs: ExtraRuns) -> dict[str, Any]:
     job = known.job
     return {
         "scheduler": known.scheduler,
@@ -199,6 +208,7 @@ def _job_as_json(known: KnownJob) -> dict[str, Any]:
         "succeeded": job.succeeded,
         "failed": job.failed,
         "error": job.error,
+        "extra_runs": msgspec.to_builtins(extra_runs),
         "problem": job.problem,
         "data": as_json(job.data),
     }

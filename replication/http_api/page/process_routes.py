@@ -6,6 +6,7 @@ from typing import Any
 from aiohttp import web
 
 from calliope.inspection.process_list import FINISHED_MAX, STATES, ListedProcess, ProcessList
+from calliope.inspection.search import names_process
 from calliope.limits import POSITION_MAX
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer
@@ -38,7 +39,7 @@ async def list_processes(request: web.Request) -> web.Response:
         and stream_id in ("", each.stream_id)
         and manager in ("", each.manager)
         and state in ("", each.state)
-        and part in each.process_id
+        and (not part or names_process(part, each.process_id))
     )
     found = list(islice(matching, PROCESSES + 1))
     return answer(

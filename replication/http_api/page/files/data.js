@@ -5,6 +5,16 @@ const ROOT = new URL("../../", import.meta.url);
 
 const KEY = `calliope-token${ROOT.pathname.slice(0, -1)}`; // nodes under other paths have other tokens
 
+/** After this time without an answer, a page says that it may be out of date. The request goes on. */
+const LATE_SECONDS = 5;
+
+/** After this time a request is given up, because its connection may be dead. */
+const REQUEST_SECONDS = 60;
+
+export const LATE = "The server does not answer, so this page may be out of date. It keeps trying.";
+
+const UNCONFIRMED = "The server has not confirmed this change. Check whether it was made before you try again.";
+
 export class TokenNeeded extends Error {}
 
 export function keepToken(token) {
@@ -36,18 +46,30 @@ function exact(key, value, context) {
   return isRounded ? JSON.rawJSON(context.source) : value;
 }
 
-async function answerTo(url, options) {
+/** Return the server's answer. `unanswered` is the error if there is none, or only one of a proxy. */
+async function answerTo(url, options, unanswered) {
   let response, text;
   try {
-    response = await fetch(new URL(`.${url}`, ROOT), options);
+    response = await fetch(new URL(`.${url}`, ROOT), { ...options, signal: AbortSignal.timeout(REQUEST_SECONDS * 1000) });
     text = await response.text();
   } catch {
-    throw new Error("The server does not answer, so this page may be out of date. It keeps trying.");
+    throw new Error(unanswered);
   }
   if (response.status === 401) throw new TokenNeeded("This node needs a token.");
-  if (response.ok) return JSON.parse(text, exact);
   const isJson = response.headers.get("Content-Type")?.includes("json"); // a proxy answers in HTML
-  throw new Error((isJson && JSON.parse(text).error) || `The server answered ${response.status}.`);
+  if (!isJson) throw new Error(`${unanswered} (A proxy answered with the status ${response.status}.)`);
+  if (response.ok) return JSON.parse(text, exact);
+  throw new Error(JSON.parse(text).error || `The server answered ${response.status}.`);
+}
+
+/** Return the result of some work, and call `onLate` if the work takes so long that the reader should know. */
+export async function watched(work, onLate) {
+  const timer = setTimeout(onLate, LATE_SECONDS * 1000);
+  try {
+    return await work;
+  } finally {
+    clearTimeout(timer);
+  }
 }
 
 /** Return the answer to a question. `parameters` may contain lists; empty values are left out. */
@@ -57,12 +79,12 @@ export async function ask(path, parameters = {}) {
     for (const each of [value].flat()) if (each !== undefined && each !== null && each !== "") query.append(name, each);
   }
   const url = query.size ? `${path}?${query}` : path;
-  return answerTo(url, { headers: headers() });
+  return answerTo(url, { headers: headers() }, LATE);
 }
 
 /** Have something changed, and return the answer. */
 export async function change(path, body) {
   const sent = headers();
   sent.set("Content-Type", "application/json");
-  return answerTo(path, { method: "POST", headers: sent, body: JSON.stringify(body) });
+  return answerTo(path, { method: "POST", headers: sent, body: JSON.stringify(body) }, UNCONFIRMED);
 }

@@ -4,28 +4,36 @@ import { html, svg } from "./lit-html.js";
 
 const STEP = 44, LANE = 46, LEFT = 150, TOP = 24;
 
+/** A version counts the events of each writer. A writer's name is a replica id, and "~" and an incarnation if it has one. */
+const replicaOf = (writer) => writer.split("~")[0];
+
 /** Return whether the writer of an event had observed another event. */
-const observed = (later, earlier) => (later.version[earlier.replica_id] ?? 0) >= earlier.version[earlier.replica_id];
+const observed = (later, earlier) => (later.version[earlier.writer] ?? 0) >= earlier.version[earlier.writer];
+
+/** Return the number of an event among those of its replica, which has a new writer name for each of its logs. */
+const numberOf = ({ writer, version }) =>
+  Object.entries(version).reduce((sum, [name, count]) => sum + (replicaOf(name) === replicaOf(writer) ? count : 0), 0);
 
 /** Return whether the writers of two events did not know of each other's event. */
 const concurrent = (one, other) => one !== other && !observed(one, other) && !observed(other, one);
 
 /** For each other replica, the newest event that the writer had observed and that its previous event had not. */
 function newlyObserved(event, index, events) {
-  const previous = events.slice(0, index).findLast((each) => each.replica_id === event.replica_id);
+  const isOwn = (each) => replicaOf(each.writer) === replicaOf(event.writer);
+  const previous = events.slice(0, index).findLast(isOwn);
   const newest = new Map();
   for (const each of events.slice(0, index)) {
-    const isNews = each.replica_id !== event.replica_id && observed(event, each) && !(previous && observed(previous, each));
-    if (isNews) newest.set(each.replica_id, each);
+    const isNews = !isOwn(each) && observed(event, each) && !(previous && observed(previous, each));
+    if (isNews) newest.set(replicaOf(each.writer), each);
   }
   return [...newest.values()];
 }
 
 /** Draw events or changes, the oldest first. `link` returns the address that chooses one of them. */
 export function drawing(events, chosen, link, noun) {
-  const replicas = [...new Set(events.map((event) => event.replica_id))].sort();
+  const replicas = [...new Set(events.map((event) => replicaOf(event.writer)))].sort();
   const x = (event) => LEFT + STEP * events.indexOf(event);
-  const y = (event) => TOP + LANE * replicas.indexOf(event.replica_id);
+  const y = (event) => TOP + LANE * replicas.indexOf(replicaOf(event.writer));
   const width = LEFT + STEP * Math.max(events.length, 4), height = TOP * 2 + LANE * (replicas.length - 1);
   const isConcurrent = (event) => (chosen ? concurrent(chosen, event) : events.some((each) => concurrent(each, event)));
   return html`<div class="drawing"><svg width=${width} height=${height} role="group" aria-label="Space-time diagram">
@@ -36,10 +44,11 @@ export function drawing(events, chosen, link, noun) {
         <line class="seen" x1=${x(seen)} y1=${y(seen)} x2=${x(event)} y2=${y(event)}></line>`))}
       ${events.map((event) => svg`
         <a href=${link(event)} class="${isConcurrent(event) ? "concurrent" : ""} ${event === chosen ? "chosen" : ""}"
-           aria-label="${event.type} by ${event.replica_id}, number ${event.version[event.replica_id]}${isConcurrent(event) ? ", concurrent" : ""}">
+           aria-label="${event.type} by ${replicaOf(event.writer)}, number ${numberOf(event)}${isConcurrent(event) ? ", concurrent" : ""}">
           <circle cx=${x(event)} cy=${y(event)} r="8"></circle><title>${event.type}</title></a>`)}
     </svg></div>
     <p class="quiet">Each point is one ${noun}. A line shows when a replica first knew of another replica's ${noun}.
       ${chosen ? `Red ${noun}s are concurrent with the chosen one: neither writer knew of the other's ${noun}.`
-        : `Red ${noun}s were written concurrently with others. Choose one to see with which.`}</p>`;
+        : events.some(isConcurrent) ? `Red ${noun}s were written concurrently with others. Choose one to see with which.`
+        : `None of these ${noun}s are concurrent.`}</p>`;
 }

@@ -3,7 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { ask } from "./data.js";
 import { drawing } from "./drawing.js";
-import { address, eventLink, events, highlighted, json, streamLink, table, time } from "./parts.js";
+import { address, entered, eventLink, events, highlighted, json, streamLink, table, time } from "./parts.js";
 import { isStep, timelineLink } from "./processes.js";
 
 const FIELDS = [
@@ -14,24 +14,31 @@ const FIELDS = [
   ["until", "Until", "datetime-local"],
 ];
 
+/** Return the time of a field in UTC, within the years that the server knows. A field accepts years of up to six digits. */
 function utc(local) {
-  return local ? new Date(local).toISOString() : "";
+  if (!local) return "";
+  const moment = /^\d{5}/.test(local) ? Infinity : new Date(local).getTime();
+  return Number.isNaN(moment) ? local : new Date(Math.min(Math.max(moment, 0), Date.UTC(9999, 11, 31))).toISOString();
 }
+
+const WIDENED = {
+  stream: (text) => `Searching for “${text}” anywhere in the id of the stream, and as the id of an event.`,
+  type: (text) => `Searching for “${text}” anywhere in the type.`,
+  tag: (text) => `Searching for “${text}” anywhere in the tags.`,
+};
 
 const ownSwitch = (things, isOn) => html`<label class="choice"><input name="own" type="checkbox" value="1" .checked=${isOn}
   @change=${(event) => event.target.form.requestSubmit()}>Calliope's own ${things}</label>`;
 
 function searched(event) {
-  event.preventDefault();
-  const asked = new URLSearchParams([...new FormData(event.target)].filter(([, value]) => value));
-  location.hash = `#/events?${asked}`;
+  location.hash = address("events", entered(event));
 }
 
 /** The newest events, or those that match a search. */
 export async function allEvents(parameters, page) {
   const asked = Object.fromEntries(parameters);
-  const query = { ...asked, since: utc(asked.since), until: utc(asked.until) };
-  const answer = await ask("/ui/data/events", query);
+  const query = { ...asked, prefix: "", stream: asked.prefix, since: utc(asked.since), until: utc(asked.until) };
+  const answer = await ask("/ui/data/events", { ...query, widen: 1 });
   const older = new URLSearchParams({ ...asked, before: answer.next });
   const none = answer.next ? "No matching event was found so far. Choose Older events to continue the search." : "No event matches.";
   return html`<h1>Events</h1>
@@ -40,6 +47,7 @@ export async function allEvents(parameters, page) {
       ${ownSwitch("events", "own" in asked)}
       <button class="primary">Search</button>
     </form>
+    ${answer.widened.map((name) => html`<p class="quiet">${WIDENED[name](query[name])}</p>`)}
     ${events(answer.events, { empty: none, marked: (event) => event.position > page.seen })}
     ${answer.next ? html`<p><a href="#/events?${older}">Older events</a></p>` : nothing}`;
 }
@@ -85,14 +93,14 @@ function changed(before, after) {
 /** The application's streams, or all streams, by id. */
 export async function allStreams(parameters) {
   const asked = Object.fromEntries(parameters), { prefix = "", after, own } = asked;
-  const answer = await ask("/ui/data/streams", { prefix, after, hide_own: own ? "" : 1 });
+  const answer = await ask("/ui/data/streams", { stream: prefix, after, hide_own: own ? "" : 1 });
   const find = (event) => {
-    event.preventDefault();
-    location.hash = `#/streams?${new URLSearchParams(new FormData(event.target))}`;
+    location.hash = address("streams", entered(event));
   };
   return html`<h1>Streams</h1>
     <form @submit=${find}><label>Id begins with<input name="prefix" .value=${prefix}></label>
       ${ownSwitch("streams", Boolean(own))}<button class="primary">Search</button></form>
+    ${answer.is_widened ? html`<p class="quiet">Searching for “${prefix}” anywhere in the id.</p>` : nothing}
     ${table(
       [
         ["Stream", (stream) => streamLink(stream.stream_id), "title"],
@@ -100,7 +108,7 @@ export async function allStreams(parameters) {
         ["Events", (stream) => stream.events.toLocaleString(), "number"],
       ],
       answer.streams,
-      { empty: "No stream has such an id." },
+      { empty: answer.next ? "No such stream was found so far. Choose More streams to continue the search." : "No stream has such an id." },
     )}
     ${answer.next ? html`<p><a href=${address("streams", { ...asked, after: answer.next })}>More streams</a></p>` : nothing}`;
 }
@@ -109,7 +117,7 @@ export async function allStreams(parameters) {
 export async function oneStream(parameters, page) {
   const stream = parameters.get("id");
   const answer = await ask("/ui/data/stream", { id: stream, before: parameters.get("before") });
-  const isReplicated = answer.events.some((event) => event.replica_id !== page.about.journal);
+  const isReplicated = answer.events.some((event) => event.writer);
   const chosen = answer.events.find((event) => event.position === Number(parameters.get("event")));
   const link = (event) => `#/stream?${new URLSearchParams({ ...Object.fromEntries(parameters), event: event.position })}`;
   return html`<h1>${stream}</h1>

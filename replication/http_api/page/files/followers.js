@@ -3,11 +3,14 @@
 import { html, nothing } from "./lit-html.js";
 import { ask, change } from "./data.js";
 import { outboxSection } from "./outboxes.js";
-import { eventLink, streamLink, table, time } from "./parts.js";
+import { actionButton, eventLink, streamLink, table, time } from "./parts.js";
 import { NAMES, lag, named, state, workers } from "./standing.js";
 
 /** The parked events that the reader has retried. If one is parked and waits for no retry, its retry has failed. */
 const retried = new Set();
+
+/** The projections whose rebuild the page has seen requested, and those whose rebuild it has seen succeed. */
+const rebuilds = { awaited: new Set(), succeeded: new Set() };
 
 const keyOf = (parked) => `${parked.position} ${parked.follower}`;
 
@@ -21,10 +24,9 @@ function cut(names, limit, text) {
 /** Everything that reacts to events, with what it could not handle. */
 export async function followers(page) {
   const retriedBefore = new Set(retried); // the answer may be older than a retry that is requested while it loads
-  const [{ head, now, followers: found, erasures }, { outboxes }] = await Promise.all([ask("/ui/data/followers"), ask("/ui/data/outboxes")]);
+  const [{ head, now, followers: found, erasures }, { outboxes }] = await Promise.all([askFollowers(page), ask("/ui/data/outboxes")]);
   const parked = found.flatMap((follower) => follower.parked);
   for (const key of retriedBefore) if (!parked.some((each) => keyOf(each) === key)) retried.delete(key);
-  noteProblems(page, { followers: found, erasures });
   return html`<h1>Workers</h1>
     ${unfinishedErasures(erasures)}
     ${parked.length ? html`<h2 class="bad">Parked events</h2>
@@ -52,11 +54,21 @@ export async function followers(page) {
     ${outboxSection(outboxes)}`;
 }
 
-/** Tell the frame of the page what is parked, and how the erasures stand. */
-export function noteProblems(page, { followers: found, erasures }) {
-  page.parked = found.reduce((sum, follower) => sum + follower.parked_count, 0);
-  page.failedErasures = countFailed(erasures);
-  page.hasErasingViews = erasures.views.length > 0;
+/** Return what reacts to events. Tell the frame of the page what is parked, how the erasures stand, and which rebuild has ended. */
+export async function askFollowers(page) {
+  const awaitedBefore = new Set(rebuilds.awaited); // the answer may be older than a rebuild that is requested while it loads
+  const answer = await ask("/ui/data/followers");
+  page.parked = answer.followers.reduce((sum, follower) => sum + follower.parked_count, 0);
+  page.failedErasures = countFailed(answer.erasures);
+  page.hasErasingViews = answer.erasures.views.length > 0;
+  for (const { name, is_rebuild_requested: isRequested, rebuild_error: error } of answer.followers.filter((each) => each.kind === "projection")) {
+    if (isRequested) rebuilds.awaited.add(name);
+    else if (awaitedBefore.has(name) && rebuilds.awaited.delete(name)) {
+      if (!error) rebuilds.succeeded.add(name);
+      page.announce(error ? `The rebuild of ${name} has failed.` : `The rebuild of ${name} has finished.`);
+    }
+  }
+  return answer;
 }
 
 const countFailed = (erasures) => erasures.views.filter((view) => view.error).length + (erasures.key_error ? 1 : 0);
@@ -86,10 +98,12 @@ function rebuilding(projection, page) {
   const rebuild = () => confirm(`Build the view of ${projection.name} again from its first event?`)
     && page.act(async () => {
       await change("/ui/data/rebuilds", { projection: projection.name });
+      rebuilds.awaited.add(projection.name);
       return `A rebuild of ${projection.name} was requested.`;
     });
-  return html`${page.about.allow_changes ? html`<button @click=${rebuild}>Rebuild</button>` : nothing}
-    ${projection.rebuild_error ? html`<span class="bad">The last rebuild failed: ${projection.rebuild_error}</span>` : nothing}
+  return html`${page.about.allow_changes ? actionButton("Rebuild", rebuild) : nothing}
+    ${projection.rebuild_error ? html`<span class="bad">The last rebuild failed: ${projection.rebuild_error}</span>`
+      : rebuilds.succeeded.has(projection.name) ? html`<span class="good">Rebuilt</span>` : nothing}
     ${projection.disorder ? html`<span class=${projection.stays_disordered ? "bad" : "warn"}>Wrong order: ${projection.disorder}.</span>` : nothing}`;
 }
 
@@ -110,12 +124,19 @@ function parkedEvent(parked, page, wasRetried) {
     ${wasRetried && !parked.is_retried ? html`<p><strong>The retry failed too.</strong></p>` : nothing}
     ${parked.is_retried ? html`<p>It is being retried. If no program runs this ${NAMES[kind]?.toLowerCase()}, the next start retries it.</p>` : nothing}
     ${page.about.allow_changes
-      ? html`<p><button class="primary" @click=${() => decide(false)}>Retry</button> <button @click=${() => confirm(`Let ${name.join(":")} leave out the event at position ${parked.position} for ever?`) && decide(true)}>Skip</button></p>`
+      ? html`<p>${actionButton("Retry", () => decide(false), "primary")}
+          ${actionButton("Skip", () => confirm(`Let ${name.join(":")} leave out the event at position ${parked.position} for ever?`) && decide(true))}</p>`
       : html`<p class="quiet">This page is read-only. To retry or skip events here, start it with --allow-changes; if it
-          asks for a token, enter a token of the level manage. Or use
+          asks for a token, choose Change token and enter a token of the level manage. Or use
           <code>calliope retry</code> and <code>calliope skip</code>.</p>`}
     ${parked.traceback ? html`<details><summary>Traceback</summary><pre>${parked.traceback}</pre></details>` : nothing}
   </section>`;
+}
+
+/** Return how many runs of a job have failed, with the last error. The runs of Run now count too. */
+function failures({ failed, error, extra_runs: extra }) {
+  const last = error && extra.error ? `the last scheduled run with ${error}, the last extra run with ${extra.error}` : `the last with ${error ?? extra.error}`;
+  return failed + extra.failed ? html`<span class="bad">${failed + extra.failed}, ${last}</span>` : 0;
 }
 
 /** All jobs that run or will run, their latest runs, and the timers. */
@@ -135,9 +156,9 @@ export async function jobs(page) {
         ["Job", (job) => html`<strong>${job.job_id}</strong><br><span class="quiet small">${job.scheduler}: ${job.task}</span>`, "title"],
         ["Schedule", (job) => job.schedule],
         ["Next run", (job) => (job.running ? html`runs since ${time(job.running)}` : job.problem ? html`<span class="bad">${job.problem}</span>` : time(job.next_run))],
-        ["Succeeded", (job) => job.succeeded],
-        ["Failed", (job) => (job.failed ? html`<span class="bad">${job.failed}, the last with ${job.error}</span>` : 0)],
-        ...(page.about.allow_changes ? [["", (job) => html`<button @click=${() => start(job)}>Run now</button>`]] : []),
+        ["Succeeded", (job) => job.succeeded + job.extra_runs.succeeded],
+        ["Failed", failures],
+        ...(page.about.allow_changes ? [["", (job) => actionButton("Run now", () => start(job))]] : []),
       ],
       found,
       { empty: "No job runs or will run." },

@@ -2,7 +2,7 @@
 
 import { html, nothing, svg } from "./lit-html.js";
 import { ask } from "./data.js";
-import { noteProblems } from "./followers.js";
+import { askFollowers } from "./followers.js";
 import { outboxSection, parkedRows } from "./outboxes.js";
 import { counted, duration, table, tile } from "./parts.js";
 import { mentionOfKeys } from "./records.js";
@@ -61,12 +61,11 @@ function chart({ counts, seconds, is_complete: isComplete, types, newest, error 
 
 export async function overview(page) {
   const [answer, activity, keys, { outboxes }] = await Promise.all([
-    ask("/ui/data/followers"),
+    askFollowers(page),
     ask("/ui/data/activity", { hide_own: 1 }).catch((error) => ({ error: error.message })), // a damaged event must not hide what is stuck
     mentionOfKeys(),
     ask("/ui/data/outboxes"),
   ]);
-  noteProblems(page, answer);
   const { followers: found, now } = answer;
   const urgency = (each) => (isStuck(each) ? 0 : each.unserved ? 1 : lags(each, now) ? 2 : 3);
   return html`<h1>Overview</h1>

@@ -2,10 +2,11 @@
 // It polls. A browser opens at most six connections to a host, so with a feed in each tab, six tabs would block all others.
 
 import { html, nothing, render } from "./lit-html.js";
-import { TokenNeeded, ask, hasToken, keepToken, takeTokenFromAddress } from "./data.js";
+import { LATE, TokenNeeded, ask, hasToken, keepToken, takeTokenFromAddress, watched } from "./data.js";
 import { allEvents, allStreams, oneEvent, oneStream } from "./events.js";
-import { followers, jobs, noteProblems } from "./followers.js";
+import { askFollowers, followers, jobs } from "./followers.js";
 import { overview } from "./overview.js";
+import { address, entered } from "./parts.js";
 import { allProcesses, oneProcess } from "./processes.js";
 import { oneCollection, oneRecord, recordsAndKeys } from "./records.js";
 import { oneKey, replicas } from "./replicas.js";
@@ -17,13 +18,29 @@ const READING_SECONDS = 0.25;
 
 const OUTCOME_SECONDS = 8;
 
+/** The buttons stay disabled at least this long after a click, so the second half of a double click does nothing. */
+const DOUBLE_CLICK_SECONDS = 0.6;
+
+const PAUSED = "This page is not updated while text is selected, so it may be out of date.";
+
 const CHANGE_WITHOUT_EVENTS = ["overview", "followers", "jobs", "replicas", "key", "records", "collection", "record"];
 
-const page = { about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, failedErasures: 0, hasErasingViews: false, isReading: false, act };
+const page = {
+  about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, failedErasures: 0, hasErasingViews: false,
+  isReading: false, act, announce,
+};
 
-/** The address and the last position of the journal when the present view was loaded. */
-let loaded = { address: null, head: null };
-let lastLoad = 0, loading = 0, needsToken = false;
+/** The address of the present view, and the description of the journal when the view was loaded, as JSON. */
+let loaded = { hash: null, view: null, about: null };
+let lastLoad = 0, nextRefresh = null, needsToken = false, isActing = false;
+
+/** Why the view may be out of date, if no request has failed. */
+let delay = "";
+
+/** Whether a search has failed. Its form stays, so that the reader can correct it, but the earlier results are hidden. */
+let hasSearchFailed = false;
+
+const pause = (seconds) => new Promise((resolve) => setTimeout(resolve, seconds * 1000));
 
 const LINKS = [
   ["overview", "Overview"],
@@ -64,6 +81,7 @@ function viewOf({ view, argument, parameters }) {
     case "collection": return oneCollection(parameters);
     case "record": return oneRecord(parameters, page);
     case "key": return oneKey(parameters);
+    case "token": return tokenForm("Enter another token", parameters.get("then") ?? "");
     default: return allEvents(parameters, page);
   }
 }
@@ -76,8 +94,12 @@ function draw() {
         <nav>${LINKS.filter(([name]) => isOffered(name)).map(([name, title]) => html`
           <a href="#/${name}" aria-current=${name === current ? "page" : nothing}>${title}${name === "followers" && problems ? html`<span class="badge">${problems}</span>` : nothing}</a>`)}
         </nav>
-        ${page.about ? identity(page.about) : nothing}</header>
-      <main>${page.problem ? warning(page.problem) : nothing}<div class="outcome" role="status" tabindex="-1">${page.outcome}</div>
+        ${page.about ? identity(page.about) : nothing}
+        ${hasToken() && !needsToken && view !== "token" ? html`<a class="small" href=${address("token", { then: location.hash })}>Change token</a>` : nothing}</header>
+      <main class=${hasSearchFailed ? "no-results" : nothing}>
+        ${page.problem ? html`<p class="notice problem" role="alert">${page.problem}</p>` : nothing}
+        <div class="outcome" role="status" tabindex="-1">${page.outcome}
+          ${delay && !page.problem ? html`<p class="notice mild delay">${delay}</p>` : nothing}</div>
         ${page.about?.fault ? warning(`Storage fault: ${page.about.fault}.`) : nothing}
         ${page.about?.forks.map(warning)}
         ${page.about?.homes.map((report) => warning(`Homes: ${report}.`))}
@@ -86,6 +108,8 @@ function draw() {
         ${view === "followers" || !page.failedErasures ? nothing : erasureNotice}${page.view}</main>`,
     document.body,
   );
+  // Not in the templates: a view is made when it is loaded, but its buttons must be disabled at the click.
+  for (const button of document.querySelectorAll("button.action")) button.disabled = isActing;
 }
 
 const identity = ({ title, journal, replica_id: replica }) => html`<span class="about" title="Journal ${journal}">
@@ -102,54 +126,94 @@ function notice() {
   return html`<p class="notice"><a href="#/followers">${what} could not be handled. See why, and retry.</a></p>`;
 }
 
-function tokenForm() {
+/** Return the form for a token. `then` is the address to show with it. */
+function tokenForm(title, then) {
   const enter = (event) => {
-    event.preventDefault();
-    keepToken(new FormData(event.target).get("token").trim().replace(/^Authorization: Bearer /, ""));
-    show();
+    keepToken((entered(event).token ?? "").replace(/^Authorization: Bearer /, ""));
+    page.parked = page.failedErasures = 0; // the new token may have no right to count them
+    if (then === location.hash) show();
+    else location.hash = then;
   };
-  return html`<h1>This node needs a token</h1>
+  return html`<h1>${title}</h1>
     <p>Open the address that the command printed at its last start, or enter the token from its file in <code>~/.calliope</code>.
       If the command has <code>--http-token-file</code> or <code>--http-rights-file</code>, the token is in that file.
       For a space of a hub, <code>calliope hub token</code> makes one.</p>
     <form @submit=${enter}><label>Token<input name="token" type="password" autocomplete="off" required></label><button class="primary">Open</button></form>`;
 }
 
-/** Load the present view and show it, unless the reader has gone on meanwhile. */
-async function show({ onlyIfChanged = false } = {}) {
+/** Load the present view and show it. Say so if that takes long. A later call replaces an earlier one that still waits. */
+async function show({ isRefresh = false } = {}) {
+  const number = ++lastLoad;
+  clearTimeout(nextRefresh);
+  nextRefresh = null;
+  try {
+    await watched(load(number, isRefresh), () => number === lastLoad && noteDelay(LATE));
+  } finally {
+    if (number === lastLoad) {
+      planRefresh();
+      noteDelay(isRefresh && isSelected() ? PAUSED : "");
+    }
+  }
+}
+
+/** Return whether the reader has selected text. An update could replace it before the reader has copied it. */
+const isSelected = () => getSelection()?.type === "Range" && !getSelection().isCollapsed;
+
+function noteDelay(reason) {
+  delay = reason;
+  draw();
+}
+
+/** Wait while the reader presses something. An update could put another link or button there before the click. */
+async function untilReleased() {
+  while (document.querySelector("main :active")) await pause(0.05);
+}
+
+/** Load the present view and draw it, unless the reader has gone on meanwhile. A refresh loads it only after a change. */
+async function load(number, isRefresh) {
   takeTokenFromAddress();
-  const number = ++lastLoad, address = location.hash, isNew = address !== loaded.address;
-  let view = isNew || needsToken ? nothing : page.view, head = null, failure = null, here = place();
-  const wasReading = page.isReading, fault = page.about?.fault;
+  const hash = location.hash, isNew = hash !== loaded.hash;
+  let view = null, about = null, failure = null, here = place();
+  const wasReading = page.isReading;
   page.isReading = false;
-  loading++;
+  if (isNew) page.outcome = nothing;
   try {
     page.about = await ask("/ui/data/about");
     here = place(); // the first view depends on the rights
-    const isSame = !isNew && !wasReading && page.about.head === loaded.head && !CHANGE_WITHOUT_EVENTS.includes(here.view);
-    if (onlyIfChanged && isSame && page.about.fault === fault) { // a full disk adds no event
+    const asked = JSON.stringify(page.about);
+    if (isRefresh && !isNew && !wasReading && asked === loaded.about && !CHANGE_WITHOUT_EVENTS.includes(here.view)) {
       if (page.failedErasures || page.hasErasingViews) await countProblems(); // an erasure fails or ends without an event
       return;
     }
     if (isNew || needsToken) page.seen = page.about.head;
-    const asked = page.about.head;
     view = await viewOf(here);
-    head = asked;
+    about = asked;
   } catch (error) {
     failure = error;
-  } finally {
-    loading--;
   }
+  await untilReleased();
   if (number !== lastLoad) return;
-  const isFirst = loaded.address === null;
-  loaded = { address, head };
+  if (isRefresh && isSelected()) {
+    loaded.about = null; // so that the first refresh after the selection loads the view
+    return;
+  }
+  const isFirst = loaded.hash === null;
+  const isSearch = !needsToken && loaded.view === here.view && Boolean(document.querySelector("main form"));
+  const earlier = needsToken || (isNew && !isSearch) ? nothing : page.view;
+  loaded = { hash, about, view: here.view };
   needsToken = failure instanceof TokenNeeded;
-  page.view = needsToken ? tokenForm() : view;
-  page.problem = needsToken ? (hasToken() ? "This token is wrong." : "") : failure?.message;
-  if (isNew) page.outcome = nothing;
+  hasSearchFailed = Boolean(failure) && !needsToken && (isNew ? isSearch : hasSearchFailed);
+  page.view = needsToken ? tokenForm("This node needs a token", hash) : view ?? earlier;
+  page.problem = needsToken ? (hasToken() ? "This token is wrong." : "") : described(failure);
   draw();
   introduce(isNew && !isFirst);
   if (!needsToken && !["overview", "followers"].includes(here.view)) await countProblems(); // these count them themselves
+}
+
+/** Return what to say about a failure. If the page still shows the last answer, say that too. */
+function described(failure) {
+  const isStale = failure && page.view !== nothing && !hasSearchFailed && !failure.message.startsWith(LATE);
+  return isStale ? `This page may be out of date: ${failure.message}` : failure?.message;
 }
 
 /** Name the tab after the view. After a link has gone with the previous view, continue at the new heading. */
@@ -164,40 +228,58 @@ function introduce(isNew) {
   }
 }
 
+/** Show a sentence for some seconds, from the next drawing on. */
+function announce(text) {
+  const done = html`<p class="done">${text}</p>`;
+  page.outcome = done;
+  pause(OUTCOME_SECONDS).then(() => {
+    if (page.outcome === done) page.outcome = nothing;
+    draw();
+  });
+}
+
 /** Change something, then show the result. `action` returns a sentence that says what it did. */
 async function act(action) {
+  const doubleClick = pause(DOUBLE_CLICK_SECONDS);
+  isActing = true;
+  draw();
   try {
-    const done = html`<p class="done">${await action()}</p>`;
-    page.outcome = done;
-    setTimeout(() => {
-      if (page.outcome === done) page.outcome = nothing;
-      draw();
-    }, OUTCOME_SECONDS * 1000);
+    announce(await watched(action(), () => noteDelay(LATE)));
   } catch (error) {
     page.outcome = warning(error.message);
   }
+  draw();
   // The lists may move. A second Enter must not press the button of another event or job.
   document.querySelector(".outcome").focus({ preventScroll: true });
-  await show();
+  await Promise.all([show(), doubleClick]);
+  isActing = false;
+  draw();
 }
 
 async function countProblems() {
   if (!isOffered("followers")) return;
   try {
-    noteProblems(page, await ask("/ui/data/followers"));
+    await askFollowers(page);
   } catch (error) {
-    page.problem ||= error.message;
-    loaded.head = null; // so that the next refresh tries again
+    page.problem ||= described(error);
+    loaded.about = null; // so that the next refresh tries again
   }
+  await untilReleased();
   draw();
 }
 
-async function refresh() {
-  const isSelected = getSelection()?.type === "Range" && !getSelection().isCollapsed; // the reader wants to copy text
-  if (!document.hidden && !loading && !needsToken && !isSelected) await show({ onlyIfChanged: true });
-  setTimeout(refresh, (page.isReading ? READING_SECONDS : REFRESH_SECONDS) * 1000);
+function planRefresh() {
+  clearTimeout(nextRefresh);
+  nextRefresh = setTimeout(refresh, (page.isReading ? READING_SECONDS : REFRESH_SECONDS) * 1000);
+}
+
+function refresh() {
+  if (!document.hidden && !needsToken && !isSelected()) return show({ isRefresh: true });
+  if (!needsToken && isSelected()) noteDelay(PAUSED);
+  planRefresh();
 }
 
 document.body.replaceChildren();
 addEventListener("hashchange", () => show());
-show().then(() => setTimeout(refresh, REFRESH_SECONDS * 1000));
+document.addEventListener("visibilitychange", () => nextRefresh !== null && refresh()); // a hidden tab is not updated
+show();

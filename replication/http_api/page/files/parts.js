@@ -4,6 +4,15 @@ import { html, nothing } from "./lit-html.js";
 
 export const address = (view, parameters) => `#/${view}?${new URLSearchParams(parameters)}`;
 
+/** Return the filled fields of a submitted form. A pasted id often has a space around it. */
+export function entered(event) {
+  event.preventDefault();
+  return Object.fromEntries([...new FormData(event.target)].map(([name, value]) => [name, value.trim()]).filter(([, value]) => value));
+}
+
+/** Return a button that changes something. While one change is under way, the frame disables all such buttons. */
+export const actionButton = (title, onClick, kind = "") => html`<button class="action ${kind}" @click=${onClick}>${title}</button>`;
+
 export const eventLink = (position) => html`<a href="#/event/${position}">${position}</a>`;
 
 export const streamLink = (id) => html`<a href="#/stream?id=${encodeURIComponent(id)}">${id}</a>`;

@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./lit-html.js";
 import { ask } from "./data.js";
-import { address, brief, counted, pill, streamLink, table, time } from "./parts.js";
+import { address, brief, counted, entered, pill, streamLink, table, time } from "./parts.js";
 
 const STATES = { parked: ["bad", "Parked"], sending: ["warn", "Sending"], waiting: ["plain", "Waiting"], finished: ["good", "Finished"] };
 
@@ -28,8 +28,7 @@ export async function allProcesses(parameters, page) {
     return html`<h1>Processes</h1><p class="empty">Reading the journal <progress max=${page.about.head} value=${answer.through}></progress></p>`;
   }
   const find = (event) => {
-    event.preventDefault();
-    location.hash = address("processes", { ...asked, id: new FormData(event.target).get("id") });
+    location.hash = address("processes", { ...asked, id: "", ...entered(event) });
   };
   const count = (state) => ({ name, [state]: number }) =>
     (number ? html`<a class=${state === "parked" ? "bad" : nothing} href=${address("processes", { manager: name, state })}>${number.toLocaleString()}</a>` : 0);

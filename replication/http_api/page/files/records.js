@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./lit-html.js";
 import { ask } from "./data.js";
-import { address, brief, counted, highlighted, inOrder, json, pill, table, tile } from "./parts.js";
+import { address, brief, counted, entered, highlighted, inOrder, json, pill, table, tile } from "./parts.js";
 
 const PREFIX = "calliope:record:";
 
@@ -38,8 +38,7 @@ export async function keyList(view, parameters, page) {
   const prefix = parameters.get("prefix") ?? "";
   const { keys, next } = await ask("/ui/data/keys", { prefix, after: parameters.get("after"), limit: PAGE_KEYS });
   const find = (event) => {
-    event.preventDefault();
-    location.hash = address(view, new FormData(event.target));
+    location.hash = address(view, entered(event));
   };
   const valueOf = (each) => (each.fields ? Object.fromEntries(each.fields.map(({ name, value }) => [name, value])) : each.value);
   return html`<form @submit=${find}><label>Key begins with<input name="prefix" .value=${prefix}></label><button class="primary">Search</button></form>
@@ -86,8 +85,7 @@ export async function oneCollection(parameters) {
   const name = parameters.get("name") ?? "", prefix = `${PREFIX}${name}/`, id = parameters.get("id") ?? "";
   const { keys, next } = await ask("/ui/data/keys", { prefix: prefix + id, after: parameters.get("after"), limit: PAGE_KEYS });
   const find = (event) => {
-    event.preventDefault();
-    location.hash = address("collection", { name, id: new FormData(event.target).get("prefix").trim() });
+    location.hash = address("collection", { name, id: entered(event).prefix ?? "" });
   };
   const names = [...new Set(keys.flatMap((each) => each.fields?.map((field) => field.name) ?? []))].sort();
   const cell = (each, wanted) => each.fields?.filter((field) => field.name === wanted).map((field) => shown(field, { isBrief: true }));

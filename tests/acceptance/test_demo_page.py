@@ -32,7 +32,7 @@ def url() -> Iterator[str]:
 
 
 def test_a_user_cuts_off_one_replica_and_kills_another(url):
-    with opened_page(url, PATIENCE_SECONDS) as page:
+    with opened_page(url.removesuffix("ui"), PATIENCE_SECONDS) as page:  # the root leads to the page
         berlin, lisbon, oslo = (page.get_by_role("region", name=name) for name in ("berlin", "lisbon", "oslo"))
         page.evaluate(NOTE_DOTS)
         berlin.get_by_label("Shopping list").fill("bread")
@@ -44,6 +44,8 @@ def test_a_user_cuts_off_one_replica_and_kills_another(url):
         page.emulate_media(reduced_motion="reduce")
         lisbon.get_by_role("button", name="Cut its network").click()
         expect(lisbon).to_contain_text("cut off")
+        # The second half of a double click must not press the button that has taken the place of the first.
+        lisbon.get_by_role("button", name="Connect it again").dispatch_event("click", {"detail": 2})
         lisbon.get_by_label("Shopping list").fill("<b>pears</b>")
         lisbon.get_by_role("button", name="Add", exact=True).click()
         expect(page.get_by_role("status")).to_contain_text("differ")
@@ -67,3 +69,5 @@ def test_a_user_cuts_off_one_replica_and_kills_another(url):
         expect(deliveries).to_have_count(5)
         assert page.evaluate("dots") == ["1", "1"]  # with reduced motion, no further dot has moved
         expect(page.get_by_role("alert")).to_have_count(0)
+        page.route("**/ui/data/replicas", lambda route: None)  # a server that hangs
+        expect(page.get_by_role("alert")).to_contain_text("may be out of date")

@@ -16,7 +16,7 @@ from examples.point_of_sale.books import keep_books
 from examples.point_of_sale.shop import SPACE
 from examples.point_of_sale.till import opened_till
 from replication.spaces import Hub
-from tests.acceptance.browser import expect, opened_page
+from tests.acceptance.browser import expect, opened_page, select, selected_text
 from tests.helpers.asgi_server import ROOT, Server, uvicorn
 
 pytestmark = pytest.mark.soak
@@ -57,8 +57,20 @@ def test_the_page_follows_an_offline_till_and_outlives_the_worker_of_the_node(tm
         with loop.wrap_async_context_manager(hub.space(SPACE)) as space:
             query, booked = "SELECT till, cents FROM bookings", [("terrace", 320), ("terrace", 350)]
             server.wait_until(lambda: loop.call(space.state.fetch, query) == booked)
-        page.get_by_role("button", name="Restock Éclair").click()
+        deliveries = []
+        page.on("request", lambda request: deliveries.append(request.url) if request.method == "POST" else None)
+        page.get_by_role("button", name="Restock Éclair").dblclick()
         expect(page.get_by_role("row", name="Éclair")).to_contain_text("209")
+        assert len(deliveries) == 1
+        select(names.first)
+        name = selected_text(page)
+        loop.call(shop.sell, node, "101")
+        expect(total).to_have_text("€9.90")
+        assert selected_text(page) == name != ""
+        page.route("**/*", lambda route: route.abort())  # the open feed does not notice this
+        expect(page.get_by_role("status")).to_contain_text("Reconnecting")
+        page.unroute("**/*")
+        expect(page.get_by_role("status")).to_contain_text("Synced")
         for width in (1100, 340):
             page.set_viewport_size({"width": width, "height": 700})
             page.screenshot(path=tmp_path / f"{width}.png", full_page=True)

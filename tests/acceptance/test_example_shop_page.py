@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.acceptance.browser import expect, opened_page
+from tests.acceptance.browser import await_answers, expect, opened_page, select, selected_text
 from tests.acceptance.shop_processes import HUNG_SECONDS, ShopProcesses, shop_processes
 
 Page = Any
@@ -77,3 +77,61 @@ def test_a_user_withdraws_an_order_and_continues_while_parts_are_killed(page, sh
     expect(page.locator("#orders li", has_text="Grace")).to_have_text(
         "Grace, 188.30: cancelled, withdrawn by the customer"
     )
+
+
+def test_updates_end_no_selection_and_swallow_no_click(page):
+    place(page, "Linus")
+    link, order = page.locator("#orders a", has_text="Linus"), page.url
+    expect(link).to_be_visible()
+    select(page.locator("#sales dd[data-name=id]"))
+    await_answers(page, "**/reservations/*", 3)
+    assert selected_text(page) == f"reservation-{order.partition('#')[2]}"
+
+    page.get_by_role("button", name="Create reservation").click()
+    shows(page, "sales", "status", "open")
+    link.hover()
+    page.mouse.down()
+    await_answers(page, "**/orders", 3)
+    page.mouse.up()
+    expect(page).to_have_url(order)
+    shows(page, "sales", "status", "confirmed")
+    expect(page.get_by_role("status")).to_be_empty()  # the last message concerned another order
+
+
+def test_a_double_click_sends_one_command(page):
+    sent = []
+    page.on("request", lambda request: sent.append(request.headers.get("command-type")))
+    for name in ("Create reservation", "Reserve product", "Confirm", "Pay", "Deliver", "Withdraw"):
+        button = page.get_by_role("button", name=name)
+        button.dblclick()
+        expect(button).to_be_enabled()
+        if name == "Confirm":
+            shows(page, "invoicing", "amount", "39.80")
+    assert [command for command in sent if command] == [
+        *("create-reservation", "reserve-product", "confirm-reservation"),
+        *("receive-payment", "deliver-shipment", "withdraw-order"),
+    ]
+
+
+def test_the_messages_are_true_and_plain(page, shop):
+    status, quantity = page.get_by_role("status"), page.get_by_label("quantity")
+    for name in ("Reserve product", "Confirm", "Pay", "Deliver", "Withdraw"):
+        page.get_by_role("button", name=name).click()
+        expect(status).to_have_text("Create a reservation first, or choose an order.")
+    place(page, "Barbara")
+    shows(page, "invoicing", "amount", "188.30")
+    quantity.fill("")
+    page.get_by_role("button", name="Reserve product").click()
+    expect(quantity).to_be_focused()  # the browser asks for a number
+    expect(status).to_have_text("confirm-reservation: done")
+
+    page.route("**/*", lambda route: route.abort())
+    expect(page.get_by_role("alert")).to_have_count(5)  # each box and the list
+    page.get_by_role("button", name="Pay").click()
+    expect(status).to_have_text("receive-payment: invoicing does not answer, so nothing was paid")
+    page.get_by_role("button", name="Deliver").click()
+    expect(status).to_contain_text("shipping does not answer, so the command may not have been carried out")
+    page.unroute("**/*")
+    expect(page.get_by_role("alert")).to_have_count(0)
+    page.route(f"{shop.addresses['shipping']}/**", lambda route: None)  # a part that hangs
+    expect(page.locator("#shipping").get_by_role("alert")).to_contain_text("may be out of date")

@@ -1,7 +1,7 @@
 // Three replicas side by side. The page asks for their values several times a second and shows where they differ.
 
 import { html, nothing, render } from "/ui/files/lit-html.js";
-import { ask, change } from "/ui/files/data.js";
+import { LATE, ask, change, watched } from "/ui/files/data.js";
 import { counted, pill } from "/ui/files/parts.js";
 import { deliveries, network, runs, travel } from "/ui/network.js";
 
@@ -11,7 +11,7 @@ const DELIVERIES_SHOWN = 5;
 
 const STATES = { up: ["good", "running"], severed: ["warn", "cut off"], killed: ["bad", "killed"], down: ["bad", "stopped"] };
 
-let replicas = [], delivered = [], problem = "", hasEnded = false;
+let replicas = [], delivered = [], problem = "", outage = "";
 
 /** Have something done. Only `refresh` takes the new state, so an older answer never replaces a newer one. */
 async function act(replica, what, text) {
@@ -22,6 +22,9 @@ async function act(replica, what, text) {
     problem = error.message;
   }
 }
+
+/** Return a handler that ignores the second click of a double click, because by then another button may be in its place. */
+const once = (replica, what, text) => (event) => event.detail > 1 || act(replica, what, text);
 
 function add(replica, event) {
   event.preventDefault();
@@ -39,7 +42,7 @@ function items({ name, cart }, running) {
     const lacking = running.filter((each) => !each.cart.includes(item)).map((each) => each.name);
     return html`<li class=${lacking.length ? "present differs" : "present"}><span>${item}</span>
       ${lacking.length ? html`<em>not at ${lacking.join(", ")}</em>` : nothing}
-      <button aria-label="Remove ${item}" @click=${() => act(name, "remove", item)}>×</button></li>`;
+      <button aria-label="Remove ${item}" @click=${once(name, "remove", item)}>×</button></li>`;
   })}</ul>`;
 }
 
@@ -49,12 +52,12 @@ function controls(replica, running) {
       ${differs ? html`<em>differs</em>` : nothing}<button @click=${() => act(name, "visit")}>Add one</button></div>
     <form @submit=${(event) => add(name, event)}><label>Shopping list<input name="item" maxlength="40" autocomplete="off"></label><button class="primary">Add</button></form>
     ${items(replica, running)}
-    <div class="faults"><button @click=${() => act(name, state === "up" ? "sever" : "mend")}>${state === "up" ? "Cut its network" : "Connect it again"}</button>
-      <button class="bad" @click=${() => act(name, "kill")}>Kill it</button></div>`;
+    <div class="faults"><button @click=${once(name, state === "up" ? "sever" : "mend")}>${state === "up" ? "Cut its network" : "Connect it again"}</button>
+      <button class="bad" @click=${once(name, "kill")}>Kill it</button></div>`;
 }
 
 const ended = ({ name, is_changing: isChanging }) => html`<p class="quiet">Its process has ended, so it cannot read or write. Its data is on its disk.</p>
-  <div class="faults">${isChanging ? html`<span class="quiet">Please wait…</span>` : html`<button class="primary" @click=${() => act(name, "restart")}>Start it again</button>`}</div>`;
+  <div class="faults">${isChanging ? html`<span class="quiet">Please wait…</span>` : html`<button class="primary" @click=${once(name, "restart")}>Start it again</button>`}</div>`;
 
 const card = (replica, running) => html`<section class="card ${replica.state}" aria-label=${replica.name}>
   <h2>${replica.name} ${pill(...STATES[replica.state])}</h2>${runs(replica) ? controls(replica, running) : ended(replica)}</section>`;
@@ -69,7 +72,7 @@ function verdict(running) {
 }
 
 function draw() {
-  const running = replicas.filter(runs), [tone, text] = verdict(running), alert = hasEnded ? "The demonstration has ended." : problem;
+  const running = replicas.filter(runs), [tone, text] = verdict(running), alert = outage || problem;
   render(html`<header><strong class="brand">Calliope</strong><span class="quiet">Three replicas</span></header><main>
       <p class="intro">Each replica is a process with its own journal. Write at one of them and watch the others. Then cut the
         network of one, write on both sides, and connect it again.</p>
@@ -84,14 +87,17 @@ function draw() {
 async function refresh() {
   const before = replicas;
   try {
-    ({ replicas } = await ask("/ui/data/replicas"));
-    hasEnded = false;
+    ({ replicas } = await watched(ask("/ui/data/replicas"), () => {
+      outage = LATE;
+      draw();
+    }));
+    outage = "";
   } catch {
-    hasEnded = true;
+    outage = "The demonstration has ended, or does not answer.";
   }
   const arrived = deliveries(before, replicas);
   delivered = [...arrived, ...delivered].slice(0, DELIVERIES_SHOWN);
-  draw();
+  if (!document.querySelector("button:active")) draw(); // a pressed button must not move before the click
   arrived.forEach(travel);
   setTimeout(refresh, REFRESH_MILLISECONDS);
 }

@@ -63,6 +63,7 @@ async def serve_page(stage: Stage) -> None:
         app.add_routes(
             [
                 *(web.get(path, _show_own_file) for path in FILES),
+                *(web.get(path, _lead_to_page) for path in ("/", "/ui/")),
                 web.get("/ui/files/{name}", show_file),
                 web.get("/ui/data/replicas", _show_replicas),
                 web.post("/ui/data/replicas", _act),
@@ -73,6 +74,10 @@ async def serve_page(stage: Stage) -> None:
     async with serving_application(made, f"127.0.0.1:{stage.port}", Tokens()) as url:
         stage.display.act(f"Open {url}/ui and press Ctrl-C when you have finished")
         await anyio.sleep_forever()
+
+
+async def _lead_to_page(request: web.Request) -> web.Response:
+    return web.Response(status=302, headers={"Location": "/ui"})
 
 
 async def _show_own_file(request: web.Request) -> web.Response:

@@ -33,6 +33,8 @@ class Program:
 
     def __getattr__(self, name):
         found = getattr(self._replicator, name)
+        if name == "_machinery":
+            return Program(found, self._number)
 
         async def call(*arguments, **named):
             arguments = [BIDS[self._number] if each is BIDS[3] else each for each in arguments]

@@ -119,7 +119,7 @@ async def _calls_of_keys(node: Node, size: str, count: int) -> dict[str, Call]:
 
 
 async def _projecting(path: Path, stack: AsyncExitStack, count: int) -> Call:
-    """Return a call that persists events, and lets a view catch up."""
+    """Return a call that persists events, and waits until a running view has them."""
     node = await stack.enter_async_context(Node.open(path.with_suffix(".db"), replica_id="a"))
     table = "CREATE TABLE IF NOT EXISTS total (who TEXT PRIMARY KEY, orders INTEGER NOT NULL)"
     add = "INSERT INTO total VALUES (:who, 1) ON CONFLICT (who) DO UPDATE SET orders = total.orders + 1"
@@ -128,9 +128,10 @@ async def _projecting(path: Path, stack: AsyncExitStack, count: int) -> Call:
     projection.on(Ordered)(lambda record, rows: rows.write(add, who=record.data.customer))
     stream, orders = node.journal.event_stream("orders", Ordered), [Ordered(name, {}) for name in lines(count)]
 
+    await stack.enter_async_context(projection.running())
+
     async def project(_: int) -> None:
-        await stream.persist(orders)
-        await projection.catch_up()
+        await projection.wait_for((await stream.persist(orders)).position)
 
     return project
 

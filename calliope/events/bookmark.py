@@ -85,6 +85,8 @@ class Bookmark(NamedTuple):
         return None if self.stamp is None or other.stamp is None else self.stamp == other.stamp
 
     def __str__(self) -> str:
+        if self.checksum is not None and self.stamp is not None and not self.removal:  # as for most events of a feed
+            return f"{self.number}-{self.checksum:08x}-{self.stamp:08x}"
         checksum = "" if self.checksum is None else f"{self.checksum:08x}"
         stamp = "" if self.stamp is None else f"{self.stamp:08x}"
         return f"{self.number}-{checksum}-{stamp}".rstrip("-") + (f".{self.removal}" if self.removal else "")

@@ -29,12 +29,19 @@ DEEP_MAX = 64
 
 FLOATS = ("inf", "-inf", "nan")
 
+_UNCHANGED = frozenset({str, int, bool, type(None)})
+_ONLY_TEXT = frozenset({str})
+
 
 def as_json(value: Any) -> Any:
     """Return a value as data that JSON can represent."""
+    if type(value) in _UNCHANGED:
+        return value
+    if type(value) is dict:
+        return _map_as_json(value)
     if isinstance(value, float) and not isfinite(value):
         return {"float": str(value)}
-    if value is None or isinstance(value, (str, bool, int, float)):
+    if isinstance(value, (str, int, float)):
         return value
     if isinstance(value, (bytes, bytearray, memoryview)):
         return {"base64": base64.b64encode(value).decode()}
@@ -63,8 +70,8 @@ def _typed_as_json(value: Any) -> Any:
 
 
 def _map_as_json(value: Mapping[Any, Any]) -> Any:
-    if all(type(key) is str for key in value) and not _looks_marked(value):
-        return {key: as_json(item) for key, item in value.items()}
+    if _ONLY_TEXT.issuperset(map(type, value)) and not _looks_marked(value):
+        return {key: item if type(item) in _UNCHANGED else as_json(item) for key, item in value.items()}
     return {"entries": [[as_json(key), as_json(item)] for key, item in value.items()]}
 
 

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
+from importlib import import_module
 from math import inf
 from typing import Annotated
 
@@ -16,6 +17,8 @@ from sqlalchemy.pool import NullPool
 
 from calliope import Journal
 from calliope import event as named
+from calliope.domain.outbox import failover
+from calliope.domain.outbox.postgres import PlainConnection
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
 from calliope.stores.postgres.client import following, takeover
@@ -34,7 +37,7 @@ from tests.integration.reaching.places import (
     wait_until_copied,
 )
 
-pytest.importorskip("psycopg")
+psycopg = pytest.importorskip("psycopg")
 psycopg_pool = pytest.importorskip("psycopg_pool")
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
@@ -354,3 +357,35 @@ async def test_open_connections_go_on_while_the_server_accepts_no_new_one(pair, 
                 await part.write("second")
                 assert await part.read() == ["first", "second"]
             assert await view.fetch("TABLE sold") == []
+
+
+@pytest.mark.release_check
+async def test_behind_a_pooler_a_slow_statement_on_the_new_primary_is_spared(own_pair, monkeypatch):
+    """The pooler has moved a connection, and its statement has begun before the process knew of the failover."""
+    monkeypatch.setattr(following, "REFRESH_SECONDS", inf)
+    monkeypatch.setattr(following, "TRUSTED_SECONDS", inf)
+    monkeypatch.setattr(takeover, "SUSPECT_SECONDS", 0.6)
+    monkeypatch.setattr(takeover, "ASK_SECONDS", 0.7)
+    looks, look = [], failover._has_slow_statement
+
+    async def look_and_note(probe: PlainConnection) -> bool:
+        looks.append(await look(probe))
+        return looks[-1]
+
+    monkeypatch.setattr(failover, "_has_slow_statement", look_and_note)
+    cluster, answers = Cluster(own_pair, "proxy"), []
+    pgbouncer = import_module("tests.helpers.pgbouncer").pgbouncer
+    with pgbouncer(f"postgresql://postgres@/postgres?host={cluster.hosts[0]}", size=6) as url:
+        async with SqlView(url, SOLD) as view:
+
+            async def read() -> None:
+                answers.append(await view.fetch("TABLE sold"))
+
+            await cluster.promote()
+            sql(url.replace("/pooled", "/pgbouncer"), "RECONNECT")
+            async with anyio.create_task_group() as tasks:
+                with psycopg.connect(own_pair.standby.url) as operator:
+                    operator.execute("LOCK TABLE sold")
+                    tasks.start_soon(read)
+                    await until(lambda: len(looks) == 2)
+    assert (looks[:2], answers) == ([True, True], [[]])

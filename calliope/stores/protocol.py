@@ -1,4 +1,4 @@
-"""`EventStore`: the methods that every store must have. `Store`, in `store.py`, adds all that is optional.
+"""`EventStore`: the methods that every store must have. `Store` adds all that is optional (`store.py`).
 
 A store keeps records in one order, their `position`, and returns them in that order. It handles bytes, never classes.
 Test a new store with `calliope.testing.EventStoreContract`, which checks everything that the rest of the library

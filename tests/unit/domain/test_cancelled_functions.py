@@ -141,6 +141,11 @@ async def cancel_task(worker: Any, client: Client, method: str = "run") -> None:
 
 ENDS = [leave_block, leave_with_error, cancel_task]
 
+SLOW_STOP = (
+    "projection 'search' has not stopped within 0.01 seconds, so it was cancelled. The next run repeats the "
+    "unfinished work. If one event can take that long, pass a higher `stop_seconds`"
+)
+
 
 @pytest.mark.parametrize("end", ENDS)
 @pytest.mark.parametrize("make", WORKERS)
@@ -167,7 +172,8 @@ async def test_an_interrupted_call_neither_succeeds_nor_fails(
     worker = await make(journal, client.call)
     await end(worker, client)
     assert client.calls == 1
-    assert [record.message for record in caplog.records if record.levelname != "INFO"] == []
+    warnings = [record.message for record in caplog.records if record.levelname != "INFO"]
+    assert warnings == ([SLOW_STOP] if end is leave_block and isinstance(worker, Projection) else [])
     types = {record.type async for record in journal.records()}
     assert not [name for name in types if name.endswith(("Failed", "Succeeded", "Parked", "Delivered"))]
     if make is not scheduler:  # a run begins again only when its lease has expired
@@ -181,8 +187,9 @@ async def test_a_failed_clean_up_is_no_failure_on_trio(
     journal: Journal, make: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     client = Client(fail)
-    await leave_block(await make(journal, client.call), client)
-    assert caplog.messages == []
+    worker = await make(journal, client.call)
+    await leave_block(worker, client)
+    assert caplog.messages == ([SLOW_STOP] if isinstance(worker, Projection) else [])
     assert not [record async for record in journal.records() if record.type.endswith(("Failed", "Parked"))]
 
 
@@ -225,7 +232,9 @@ async def test_a_projection_ends_although_its_rollback_fails(journal: Journal) -
     assert client.calls == 1
 
 
-async def test_a_projection_finishes_its_event_within_stop_seconds(journal: Journal) -> None:
+async def test_a_projection_finishes_its_event_within_stop_seconds(
+    journal: Journal, caplog: pytest.LogCaptureFixture
+) -> None:
     working, done = anyio.Event(), []
 
     async def index(record: Any, view: None) -> None:
@@ -236,6 +245,7 @@ async def test_a_projection_finishes_its_event_within_stop_seconds(journal: Jour
     async with (await projection(journal, index, stop_seconds=60)).running():
         await working.wait()
     assert (done, await JournalOffsets(journal).load_offset("search")) == ([Sold(1)], 1)
+    assert caplog.messages == []
 
 
 @pytest.mark.parametrize(("seconds", "error"), [(-1, ValueError), ("5", TypeError)])

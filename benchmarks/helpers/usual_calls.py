@@ -5,6 +5,7 @@ It measures the Calliope in the current directory, so it uses only what the last
 """
 
 import asyncio
+import gc
 import json
 import sys
 import time
@@ -20,6 +21,9 @@ from calliope import Journal, Query
 from calliope.domain import Decider, Repository
 from crdts import LWWMap, PNCounter
 from replication import Node
+
+SETTLING_SECONDS = 3
+"""The background work that follows the start must not count as the cost of the first call."""
 
 
 async def _calls_of_streams(memory: Journal) -> dict[str, Call]:
@@ -70,6 +74,8 @@ async def _main(folder: Path) -> None:
         calls = await _calls_of_streams(memory) | await _calls_of_aggregates(memory) | _calls_of_keys(node)
         batches = {f"{name}, in memory": one_by_one(call) for name, call in calls.items()}
         batches |= await main_calls(folder, stack)
+        await asyncio.sleep(SETTLING_SECONDS)
+        gc.freeze()  # one full collection of all modules would outweigh a turn
         print(json.dumps(list(batches)), flush=True)
         done: Counter[str] = Counter()
         while asked := await asyncio.to_thread(sys.stdin.readline):

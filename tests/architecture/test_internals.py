@@ -44,6 +44,7 @@ HARMLESS_SETTERS = {
     "calliope.event",
     "calliope.events.tag_recipe",
     "calliope.personal.marks",
+    "calliope.stores.adapting",
     "calliope.stores.postgres.client.loans",
     "calliope.stores.sqlite.files.emptying",
 }

@@ -73,7 +73,7 @@ def with_ids(
     record_in: Callable[[T], RecordedEvent[object] | None],
 ) -> Source[tuple[T, Bookmark]]:
     """Pair each element with its id, without a task for each. The id of an element without a record is bare."""
-    return Source.from_inlet(lambda: _WithIds(events, elements.open(), number_of, record_in))
+    return Source(lambda: _WithIds(events, elements.open(), number_of, record_in))
 
 
 @dataclass

@@ -17,6 +17,7 @@ import binascii
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from math import isfinite
+from types import MappingProxyType
 from typing import Any
 
 from crdts import EncodedValue
@@ -37,8 +38,8 @@ def as_json(value: Any) -> Any:
     """Return a value as data that JSON can represent."""
     if type(value) in _UNCHANGED:
         return value
-    if type(value) is dict:
-        return _map_as_json(value)
+    if type(value) in (dict, MappingProxyType):
+        return _map_as_json(value) if value else {}
     if isinstance(value, float) and not isfinite(value):
         return {"float": str(value)}
     if isinstance(value, (str, int, float)):

@@ -76,7 +76,7 @@ async def export(replica):
 
 async def take(replica, cut, states):
     lane = PersistLane.__new__(PersistLane)
-    lane._replicator = replica.replicator
+    lane._machinery = replica.replicator._machinery
     replica.snapshot_cut = cut
     await lane._merge(states)
     await replica.replicator._machinery.install(cut)

@@ -369,7 +369,7 @@ def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_need
     shutil.rmtree("saved")  # it is the backup of that other hub
     Path(run(use("hub backup")).out.strip()).rename("saved")
     Path("log.xlsx").write_bytes(b"PK\x03\x04")
-    Path("log.csv").write_bytes("stream,type,time\nMüller,t,2026-03-02\n".encode("cp1252"))
+    Path("log.csv").write_text("stream,type,time\nada,t,2 March 2026 10:00 +0100\n")
     needs = {
         "import log.xlsx -j j.db": "logs",
         "import log.csv -j j.db": "logs",

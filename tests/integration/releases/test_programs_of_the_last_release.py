@@ -1,7 +1,7 @@
 """The programs of the last release's README, manual, examples and notebooks work with this release's code.
 
 Each works unchanged, or fails loudly and works after the changelog's step. The last release's own tests run them, and
-know what they must print. After a release, empty `STEPS`.
+know what they must print.
 """
 
 import os

@@ -102,7 +102,7 @@ class Regions:
             content = self.noise.randbytes(step)
             await node.replicator.update(f"m/{start // size:06}", ORSet, lambda each, new=content: each.add(new))
         await anyio.sleep(15)  # a new node keeps its log for members that it may not know yet
-        await node.replicator._machinery.free_room()
+        await node.replicator.free_room()
         await anyio.sleep(2)
 
     async def write(self, node: Node, count: int, pause_seconds: float, size: int = EVENT_BYTES) -> None:

@@ -29,7 +29,7 @@ async def test_checksums_wait_over_a_restart_and_are_stored_before_their_entries
             assert bool(space.node.journal.store.floor) == is_compacted
             assert space.node._core.summary().checksums == checksums
             await until(lambda: space.node._core.stable)
-            await space.node.replicator._machinery.free_room()
+            await space.node.replicator.free_room()
 
 
 async def test_both_ends_rest_when_they_agree_and_a_silence_begins_when_the_connection_ends(tmp_path, monkeypatch):

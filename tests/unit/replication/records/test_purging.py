@@ -63,7 +63,7 @@ async def test_records_of_transactions_leave_the_journals_and_a_mirror_and_their
             assert await left_on(anna, ben) == [["a"], ["a"]]
             assert running.records == await things.find() == {"a": again}
 
-        await ben.replicator._machinery.free_room()
+        await ben.replicator.free_room()
         async with bens.mirror(stopped) as mirror:
             await mirror.catch_up()
         assert stopped.records == {"a": again}
@@ -86,7 +86,7 @@ async def test_a_restored_writer_does_not_bring_a_purged_record_back(cluster, tm
         await things.delete("a")
         assert await left_on(anna, ben) == [[], []]
         if catches_up_by == "a snapshot":
-            await anna.replicator._machinery.free_room()
+            await anna.replicator.free_room()
             assert anna.journal.store.floor
 
         await cluster.stop("ben")

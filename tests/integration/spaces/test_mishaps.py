@@ -55,8 +55,9 @@ async def test_closing_on_a_full_disk_is_no_restore(tmp_path, monkeypatch, caplo
             await items_at(hub, "acme")
             patch.setattr(restores, "_remember", remember)
     monkeypatch.setattr(restores, "STOP_SECONDS", PATIENCE)
-    if is_copied:
+    if is_copied:  # the files of a copy have other times of change and of birth
         monkeypatch.setattr(restores, "_changed", lambda _: b"%d" % 2**62)
+        monkeypatch.setattr(restores, "birth_ns", lambda _: 2**62)
     async with hub_in(tmp_path) as hub:
         await items_at(hub, "acme")
     assert ("after a restore" in caplog.text) == is_copied

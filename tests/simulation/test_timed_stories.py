@@ -44,7 +44,7 @@ async def update_and_then_expire(self, key, *change, expires_after=None, replica
 
 
 async def delete_and_then_cancel(self, key):
-    await self._updating.delete(key)
+    await self._machinery.updating.delete(key)
     return await self.expire(key, None)
 
 

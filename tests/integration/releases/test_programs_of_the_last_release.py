@@ -60,7 +60,7 @@ STEPS = {
     ),
     "the auction": Step(
         "tests/acceptance/test_example_auction.py::test_a_bid_from_the_site_that_was_cut_off_wins",
-        "^E .*Error: .*conflict_policy=",
+        "^E +ValueError: .* a conflict_policy; with all_stand",
         [
             ("examples/auction/site.py", "import AtLeastOnce,", "import EVERY_SITE, all_stand, AtLeastOnce,"),
             ("examples/auction/site.py", "prefix=PREFIX,", "prefix=PREFIX, conflict_policy=all_stand,"),

@@ -58,6 +58,31 @@ STEPS = {
             ("docs/replicas/migrating-streams.md", '"lisbon")', '"lisbon", conflict_policy=all_stand)'),
         ],
     ),
+    "a client without a token": Step(
+        "tests/integration/nodes/test_tls_page.py::test_the_commands_replicate",
+        "^E .*HTTP Error 401",
+        [("docs/replicas/tls.md", "--http 127.0.0.1:7500", "--http 127.0.0.1:7500 --no-http-token")],
+    ),
+    "the demo's page": Step(
+        "tests/acceptance/test_demo_page.py",
+        r"^ValueError: the token is empty; .* Tokens\(\)",
+        [
+            ("examples/demo/page/serving.py", "    OnAsked,\n", "    OnAsked,\n    Tokens,\n"),
+            ("examples/demo/page/serving.py", 'guarded(b"",', "guarded(Tokens(),"),
+            ("examples/demo/page/serving.py", ', b"") as url', ", Tokens()) as url"),
+        ],
+    ),
+    "a live query from a future position": Step(
+        "tests/acceptance/test_example_bank.py::test_stopped_in_the_middle_money_is_neither_lost_nor_doubled",
+        "StaleBookmarkError: .* is beyond the end of the journal",
+        [
+            (
+                "tests/acceptance/test_example_bank.py",
+                "live_records(position - 1)",
+                "live_records().filter(lambda record: record.position >= position)",
+            )
+        ],
+    ),
     "the auction": Step(
         "tests/acceptance/test_example_auction.py::test_a_bid_from_the_site_that_was_cut_off_wins",
         "^E +ValueError: .* a conflict_policy; with all_stand",
@@ -102,7 +127,7 @@ def test_the_programs_work_after_the_steps(test, project):
 
 
 @pytest.mark.parametrize("step", STEPS.values(), ids=STEPS)
-def test_a_program_without_its_step_fails_and_names_the_remedy(step, project):
+def test_a_program_without_its_step_fails_loudly(step, project):
     done = run(step.test, project)
     assert done.returncode == pytest.ExitCode.TESTS_FAILED
     assert re.search(step.error, done.stdout, re.MULTILINE), done.stdout[-20_000:]

@@ -40,6 +40,9 @@ async def run_in_thread(
 
     Without a limiter, the call shares the library's threads of this event loop. Give code of the application a limiter
     of its own: it may wait for long, or for the library.
+
+    Once begun, the call runs to its end. A cancelled caller waits for that, unless `abandon_on_cancel` is set: then the
+    call's result or error is lost.
     """
     if limiter is None and (limiter := _shared_limiter.get(None)) is None:
         limiter = anyio.CapacityLimiter(_SHARED_THREADS)

@@ -78,6 +78,10 @@ async def persist(journal: Journal, stream_id: str) -> None:
     await journal.event_stream(stream_id, Sold).persist(Sold(1))
 
 
+async def persist_with_id(journal: Journal, stream_id: str) -> None:
+    await journal.event_stream(stream_id, Sold).persist(Sold(1), event_id="sale")
+
+
 async def persist_all(journal: Journal, stream_id: str) -> None:
     await journal.persist_all(journal.event_stream(stream_id, Sold).change(Sold(1)))
 
@@ -95,13 +99,20 @@ async def decide(journal: Journal, stream_id: str) -> None:
     await decisions.execute(Sold(1))
 
 
+async def decide_with_id(journal: Journal, stream_id: str) -> None:
+    decisions = Decisions(journal, HALL, Sold, reads=lambda command: Query(types=Sold), stream=lambda _: stream_id)
+    await decisions.execute(Sold(1), command_id="sale")
+
+
 async def import_log(journal: Journal, stream_id: str) -> None:
     await import_rows(journal, [LogRow(1, stream_id, journal._codecs.plain(Sold).new_event(Sold(1), NO_ATTRIBUTES))])
 
 
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
-@pytest.mark.parametrize("write", [persist, persist_all, execute_together, decide, import_log])
+@pytest.mark.parametrize(
+    "write", [persist, persist_with_id, persist_all, execute_together, decide, decide_with_id, import_log]
+)
 @pytest.mark.parametrize("process", ["node", "worker"])
 async def test_only_declared_plain_streams_are_written_in_a_cluster(tmp_path, write, process):
     opened = Node.open(tmp_path / "berlin.db", replica_id="berlin", listen="127.0.0.1:0", local=["cache-"])

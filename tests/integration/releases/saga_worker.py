@@ -1,7 +1,7 @@
 """`saga_worker.py JOURNAL CALLS [UNIQUE_IDS]`: a worker with a saga and a receptor, which runs with each release.
 
 It runs until it is killed. Both followers send their commands to aggregates, and append each call to the file CALLS.
-UNIQUE_IDS is `True` or a time.
+UNIQUE_IDS is a time.
 """
 
 import asyncio
@@ -60,7 +60,7 @@ async def main(url: str, calls: str, unique_ids: str = "") -> None:
 
         options = {"events": Ordered, "commands": Step, "deliver": deliver}
         if unique_ids:
-            options["unique_ids"] = unique_ids == "True" or datetime.fromisoformat(unique_ids)
+            options["unique_ids"] = datetime.fromisoformat(unique_ids)
         saga, receptor = ProcessManager(journal, "pay", PAYMENT, **options), Receptor(journal, "book", book, **options)
         async with saga.running(), receptor.running():
             print(Path(calliope.__file__).parents[1], flush=True)

@@ -58,8 +58,7 @@ def test_three_nodes_share_quorums_deletions_erasures_and_offline_writes(release
     lisbon.do("wait_until_forgotten", people[0])
 
 
-@pytest.mark.releases("0.12.0")
-def test_deletions_beside_renewals_end_equal_and_keep_the_time_once_all_are_upgraded(old, new, site):
+def test_deletions_beside_renewals_end_equal_and_keep_the_time(old, new, site):
     berlin = site.node("berlin").start(new)
     lisbon = site.node("lisbon", peers=[berlin]).start(new)
     oslo = site.node("oslo", peers=[berlin, lisbon]).start(old)
@@ -83,15 +82,12 @@ def test_deletions_beside_renewals_end_equal_and_keep_the_time_once_all_are_upgr
 
     contest("by new", lisbon)
     contest("by old", oslo)
-    oslo.restart(new)
-    lisbon.do("get", "nothing", "ORSet", replicas=3)
-    contest("upgraded", lisbon)
     values = {"session": ["new"], "licence": ["permanent"]}
-    kept = {f"{prefix}/{key}": value for prefix in ("by new", "by old", "upgraded") for key, value in values.items()}
+    kept = {f"{prefix}/{key}": value for prefix in ("by new", "by old") for key, value in values.items()}
     assert [each.do("keys") for each in everyone] == [kept] * 3
 
     site.ahead_seconds = 2 * HOUR
-    del kept["upgraded/session"]
+    del kept["by new/session"], kept["by old/session"]
     for each in everyone:
         each.stop()
     assert [each.start(code).do("keys") for each, code in zip(everyone, (new, new, old), strict=True)] == [kept] * 3

@@ -1,4 +1,4 @@
-"""Workers of 0.12.0 share a view and an aggregate with workers that record handled types and classes of commands."""
+"""Workers of two releases share a view and an aggregate, and their records of handled types and commands."""
 
 import json
 import os
@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.releases.driver import PATIENCE_SECONDS
 
-pytestmark = [pytest.mark.soak, pytest.mark.releases("0.12.0")]
+pytestmark = pytest.mark.soak
 
 
 def work(release: Path, folder: Path, command_id: str, seats: int, *handled: str) -> list[object]:

@@ -1,10 +1,10 @@
-"""A node that knows no homes keeps the events and claims of a home, and brings them back to its new disk."""
+"""A node of the last release keeps the events and claims of a home, and brings them back to its new disk."""
 
 import pytest
 
 from tests.integration.releases.driver import CommandError
 
-pytestmark = [pytest.mark.slow, pytest.mark.releases("0.12.0")]
+pytestmark = pytest.mark.slow
 
 
 def test_a_home_on_a_new_disk_catches_up_with_an_old_node(old, new, site, tmp_path):

@@ -1,4 +1,4 @@
-"""Workers of 0.12.0 and of this release share a saga and a receptor, and are killed. Each command keeps its one id."""
+"""Workers of two releases share a saga and a receptor, and are killed. Each command keeps its one id."""
 
 import asyncio
 import os
@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from contextlib import ExitStack
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from subprocess import PIPE, CompletedProcess, Popen, run
+from subprocess import PIPE, Popen
 
 import pytest
 
@@ -18,7 +18,7 @@ from tests.helpers.waiting import eventually
 from tests.integration.releases import saga_worker
 from tests.integration.releases.saga_worker import Ordered, Step
 
-pytestmark = [pytest.mark.soak, pytest.mark.releases("0.12.0")]
+pytestmark = pytest.mark.soak
 
 STEPS = ("reserve", "charge", "book")
 
@@ -34,15 +34,9 @@ class Deployment:
         self._calls.touch()
         self._processes = processes
 
-    def _command(self, *unique_ids: str) -> list[str]:
-        return [sys.executable, "-P", saga_worker.__file__, self.url, str(self._calls), *unique_ids]
-
-    def run_to_end(self, release: Path) -> CompletedProcess[str]:
-        """Run a worker without `unique_ids` that is expected to end by itself."""
-        return run(self._command(), env=_environment(release), capture_output=True, text=True, timeout=120, check=False)
-
     def start(self, release: Path, *unique_ids: str) -> None:
-        worker = Popen(self._command(*unique_ids), env=_environment(release), stdout=PIPE, text=True)
+        command = [sys.executable, "-P", saga_worker.__file__, self.url, str(self._calls), *unique_ids]
+        worker = Popen(command, env=_environment(release), stdout=PIPE, text=True)
         self._processes.enter_context(worker)
         self._processes.callback(worker.kill)
         assert worker.stdout.readline() == f"{release}\n"
@@ -89,7 +83,7 @@ def deployment(request, tmp_path):
         yield Deployment(url, tmp_path, stack)
 
 
-async def upgrade(deployment: Deployment, new: Path, workers: list[tuple]) -> None:
+async def upgrade(deployment: Deployment, workers: list[tuple]) -> None:
     """Replace each worker with the next one while both followers have commands under way."""
     count = 0
 
@@ -105,10 +99,6 @@ async def upgrade(deployment: Deployment, new: Path, workers: list[tuple]) -> No
     async with Journal.open(deployment.url) as journal:
         deployment.start(*workers[0])
         await deployment.wait_for(await order(), *STEPS)
-
-        refused = deployment.run_to_end(new)
-        assert "CommandIdsError" in refused.stderr
-        assert "unique_ids=TIME" in refused.stderr
 
         # The oldest worker has the receptor's turn. So the kills hand commands from old to new, back, and forth again.
         for joining in workers[1:]:
@@ -128,10 +118,7 @@ async def upgrade(deployment: Deployment, new: Path, workers: list[tuple]) -> No
     assert repeated >= {"reserve", "book"}, "the kills must interrupt commands of both followers"
 
 
-def test_a_program_without_unique_ids_gets_a_time(deployment, old, new):
-    time = (datetime.now(UTC) + timedelta(days=1)).isoformat()
-    asyncio.run(upgrade(deployment, new, [(old,), (new, time), (old,), (new, time)]))
-
-
-def test_a_program_with_unique_ids_may_drop_the_argument_once_it_has_run(deployment, old, new):
-    asyncio.run(upgrade(deployment, new, [(old, "True"), (new, "True"), (old, "True"), (new,)]))
+@pytest.mark.parametrize("has_time", [False, True], ids=["no argument", "a time for unique ids"])
+def test_each_command_keeps_its_id(deployment, old, new, has_time):
+    unique_ids = [(datetime.now(UTC) + timedelta(days=1)).isoformat()] if has_time else []
+    asyncio.run(upgrade(deployment, [(release, *unique_ids) for release in (old, new, old, new)]))

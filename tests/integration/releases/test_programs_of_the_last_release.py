@@ -48,52 +48,7 @@ class Step(NamedTuple):
     edits: list[tuple[str, str, str]]
 
 
-STEPS = {
-    "migrating streams": Step(
-        "tests/architecture/test_readme.py::test_every_example_of_the_docs_runs_as_written[migrating-streams.md-1]",
-        r"^ValueError: .* Node.open\(local=",
-        [
-            ("docs/replicas/migrating-streams.md", 'replica_id="berlin",', 'replica_id="berlin", local=[""],'),
-            ("docs/replicas/migrating-streams.md", "import Decider,", "import all_stand, Decider,"),
-            ("docs/replicas/migrating-streams.md", '"lisbon")', '"lisbon", conflict_policy=all_stand)'),
-        ],
-    ),
-    "a client without a token": Step(
-        "tests/integration/nodes/test_tls_page.py::test_the_commands_replicate",
-        "^E .*HTTP Error 401",
-        [("docs/replicas/tls.md", "--http 127.0.0.1:7500", "--http 127.0.0.1:7500 --no-http-token")],
-    ),
-    "the demo's page": Step(
-        "tests/acceptance/test_demo_page.py",
-        r"^ValueError: the token is empty; .* Tokens\(\)",
-        [
-            ("examples/demo/page/serving.py", "    OnAsked,\n", "    OnAsked,\n    Tokens,\n"),
-            ("examples/demo/page/serving.py", 'guarded(b"",', "guarded(Tokens(),"),
-            ("examples/demo/page/serving.py", ', b"") as url', ", Tokens()) as url"),
-        ],
-    ),
-    "a live query from a future position": Step(
-        "tests/acceptance/test_example_bank.py::test_stopped_in_the_middle_money_is_neither_lost_nor_doubled",
-        "StaleBookmarkError: .* is beyond the end of the journal",
-        [
-            (
-                "tests/acceptance/test_example_bank.py",
-                "live_records(position - 1)",
-                "live_records().filter(lambda record: record.position >= position)",
-            )
-        ],
-    ),
-    "the auction": Step(
-        "tests/acceptance/test_example_auction.py::test_a_bid_from_the_site_that_was_cut_off_wins",
-        "^E +ValueError: .* a conflict_policy; with all_stand",
-        [
-            ("examples/auction/site.py", "import AtLeastOnce,", "import EVERY_SITE, all_stand, AtLeastOnce,"),
-            ("examples/auction/site.py", "prefix=PREFIX,", "prefix=PREFIX, conflict_policy=all_stand,"),
-            ("examples/auction/site.py", "unique_ids=True,", "unique_ids=True, home=EVERY_SITE,"),
-            ("examples/auction/site.py", "depends_on_order=False", "depends_on_order=False, home=EVERY_SITE"),
-        ],
-    ),
-}
+STEPS: dict[str, Step] = {}
 
 
 @pytest.fixture

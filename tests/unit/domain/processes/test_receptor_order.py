@@ -4,10 +4,11 @@ import json
 from datetime import timedelta
 from pathlib import Path
 
+import anyio
 import pytest
 
-from calliope import UntypedEvent
-from calliope.domain import Decider, ParkedEvents, Receptor, Repository
+from calliope import Query, UntypedEvent
+from calliope.domain import Decider, Decisions, ParkedEvents, Receptor, Repository
 from calliope.domain.retention.finished import remove_finished
 from tests.helpers.waiting import until
 from tests.unit.domain.processes.billing import (
@@ -97,6 +98,69 @@ async def test_listing_what_is_parked_reads_no_stream_for_each_held_command(jour
         await order(journal, Ordered(1), Ordered(2), Ordered(3))
     monkeypatch.delattr("calliope.domain.parked.own_stream")
     assert len(await ParkedEvents(journal).all()) == 1
+
+
+def by_decisions(journal, *, stream="ledger-ada", check_reads=lambda command: None, check=lambda command: None):
+    def reads(command):
+        check_reads(command)
+        return Query(types=Billed)
+
+    def decide(command, _):
+        check(command)
+        return Billed(command.number)
+
+    decisions = Decisions(journal, Decider(0, decide, lambda *_: 0), Billed, reads=reads, stream=lambda _: stream)
+    return lambda to, command, command_id: decisions.execute(command, command_id=command_id)
+
+
+def by_repository(journal, prefix="", **options):
+    return Repository(
+        journal, Decider(0, lambda bill, _: Billed(bill.number), lambda *_: 0), Billed, prefix=prefix, **options
+    ).execute
+
+
+def fail(command):
+    raise KeyError(command.number)
+
+
+def impatient(deliver):
+    async def deliver_in_no_time(to, command, command_id):
+        with anyio.move_on_after(0):
+            await deliver(to, command, command_id=command_id)
+        raise LookupError("the ledger has not answered")
+
+    return deliver_in_no_time
+
+
+FAILURES = {
+    "decide": lambda journal: by_decisions(journal, check=fail),
+    "reads": lambda journal: by_decisions(journal, check_reads=fail),
+    "a decision with a prefix": lambda journal: by_decisions(journal, stream="shop-ledger-ada", check=fail),
+    "a wrong home": lambda journal: by_repository(journal, home=lambda _: 17),
+    "a timeout of a repository": lambda journal: impatient(by_repository(journal)),
+    "a timeout of a decision": lambda journal: impatient(by_decisions(journal)),
+}
+
+
+@pytest.mark.parametrize("failure", FAILURES)
+async def test_each_failure_of_execute_holds_the_later_commands(journal, failure):
+    async with receptor(journal, deliver=FAILURES[failure](journal), attempts=1).running():
+        await order(journal, Ordered(1))
+    async with failing(journal, []).running():
+        await order(journal, Ordered(2))
+        assert await billed(journal) == []
+        await decide(journal)
+    assert await billed(journal) == [1, 2]
+
+
+async def test_a_failed_decision_holds_nothing_if_the_receiver_is_not_its_stream(journal):
+    async with receptor(
+        journal, deliver=by_decisions(journal, stream="ledger-ada-1", check=fail), attempts=1
+    ).running():
+        await order(journal, Ordered(1))
+    async with failing(journal, []).running():
+        await order(journal, Ordered(2))
+    assert await billed(journal) == [2]
 
 
 async def test_a_failure_outside_a_repository_holds_nothing(journal):

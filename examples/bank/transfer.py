@@ -22,7 +22,7 @@ def correlate(record: RecordedEvent[TransferEvent]) -> str:
     return str(record.data.transfer.uuid)
 
 
-def react(stage: str, happened: TransferEvent) -> Effect | Sequence[Effect]:
+def react(state: None, happened: TransferEvent) -> Effect | Sequence[Effect]:
     transfer_id: TransferId = happened.transfer
     match happened:
         case MoneySent(sender=sender, receiver=receiver, amount=amount):
@@ -33,8 +33,4 @@ def react(stage: str, happened: TransferEvent) -> Effect | Sequence[Effect]:
             return [Send(ReturnMoney(transfer_id, reasons), to=str(sender)), Complete()]
 
 
-def evolve(stage: str, happened: TransferEvent) -> str:
-    return type(happened).__name__
-
-
-TRANSFER = Process[str, TransferEvent]("", correlate, react, evolve)
+TRANSFER = Process[None, TransferEvent](None, correlate, react)

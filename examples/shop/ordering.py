@@ -37,7 +37,7 @@ def correlate(record: RecordedEvent[OrderingEvent]) -> str:
     return str(record.data.order.uuid)
 
 
-def react(state: str, happened: OrderingEvent) -> Effect | Sequence[Effect]:
+def react(state: None, happened: OrderingEvent) -> Effect | Sequence[Effect]:
     order = str(happened.order)
     match happened:
         case InvoiceCreated(pay_within=pay_within):
@@ -52,8 +52,4 @@ def react(state: str, happened: OrderingEvent) -> Effect | Sequence[Effect]:
             return [Send(CompleteOrder(), to=order), Complete()]
 
 
-def evolve(state: str, happened: OrderingEvent) -> str:
-    return type(happened).__name__
-
-
-ORDERING = Process[str, OrderingEvent]("", correlate, react, evolve)
+ORDERING = Process[None, OrderingEvent](None, correlate, react)

@@ -41,6 +41,21 @@ from tests.unit.domain.processes.payments import world as world
 pytestmark = pytest.mark.anyio
 
 
+async def test_a_process_without_a_state_needs_no_evolve(world: World) -> None:
+    manager = world.manager(Process(None, correlate, react))
+    async with manager.running():
+        await world.happens(Confirmed("17"))
+        await world.happens(Paid("17"))
+    assert world.desk.commands == [Ship("17")]
+    assert (await manager.status("17")).state is None
+
+
+@pytest.mark.parametrize("initial", ["new", 0, (), False])
+def test_a_process_with_a_state_needs_evolve(initial: Any) -> None:
+    with pytest.raises(TypeError, match="needs evolve; for one without a state, pass None"):
+        Process(initial, correlate, react)
+
+
 async def test_an_event_leads_to_a_command(world: World) -> None:
     async with world.manager().running():
         await world.happens(Paid("17"))

@@ -208,9 +208,13 @@ async def run_to_the_head(place: Place, **options: Any) -> None:
 
 
 async def flush_and_freeze(rows: Any) -> None:
-    for number in (-1, -2):  # psycopg ends the pipeline of an `executemany` with a Flush message
+    for number in (-1, -2):
         rows.write("DELETE FROM sales WHERE number = :number", number=number)
-    await rows.flush()
+    # psycopg ends the pipeline of an `executemany` with a Flush message, which stops the server's limit for idle
+    # transactions. It leaves the message out if the server has already answered, as on a busy machine. So send one.
+    connection = await (await rows.connection()).get_raw_connection()
+    connection.driver_connection.pgconn.send_flush_request()
+    connection.driver_connection.pgconn.flush()
     freeze()
 
 

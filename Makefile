@@ -58,7 +58,7 @@ PYTEST = $(BIN)/python $(RUN_TESTS)
 COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
 	--no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo notebooks test slow test-all release-check check docs check-all soak soak-tools long newer newer-tools pythons postgres lowest older desktop windows platforms bench lock clean
+.PHONY: demo notebooks test slow test-all release-check check docs check-all soak long newer newer-tools pythons postgres lowest older desktop windows platforms bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/pyvenv.cfg:
@@ -107,14 +107,12 @@ slow: $(VENV)/.has-dev  ## the tests between quick and long; they need PostgreSQ
 test-all: $(VENV)/.has-dev  ## the quick and the slow tests
 	$(PYTEST) --dist worksteal -m "not soak" $(ARGS)
 
-release-check:  ## every variant of every test, also with other versions of Python and of libraries
-	bash .ci/run all
+release-check:  ## every variant of every test, also with other versions of Python and of libraries; STAGES="slow older"
+	bash .ci/release-check $(STAGES)
 
 # Side by side, each run uses the cores while the other one starts, ends or waits for servers.
 soak:  ## the long tests, and the lowest versions
 	$(MAKE) --jobs=2 lowest $(if $(MICROMAMBA),newer,long)
-
-soak-tools: $(VENV)-lowest/.ready $(if $(MICROMAMBA),newer-tools)  ## only install what `make soak` needs
 
 # Python is installed anew each time, so that it stays the newest. Another minor version does not find the old packages.
 newer-tools:
@@ -191,4 +189,4 @@ lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets ins
 	$(COMPILE) --extra sql --extra cli --extra testing tests/helpers/older_project.txt --output-file $(OLDER)
 
 clean:
-	rm -rf $(VENV) $(VENV)-* site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	rm -rf $(VENV) $(VENV)-* site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache .release-check

@@ -43,7 +43,7 @@ def opened_page(url: str, patience_seconds: float, **options: Any) -> Iterator[A
     if sync_playwright is None:
         pytest.fail("this test drives a browser with playwright: `pip install playwright`")
     if not CHROMIUM.exists():
-        pytest.fail(f"this test needs a browser at {CHROMIUM}: `apt-get install chromium`, as .ci/run does")
+        pytest.fail(f"this test needs a browser at {CHROMIUM}: `apt-get install chromium`, as CI does")
     patience = patience_seconds * 1000
     expect.set_options(timeout=patience)
     complaints: list[str] = []

@@ -6,6 +6,10 @@ in its place, and raises it whatever the function makes of it.
 
 `Task.cancel` alone would not do: it ignores anyio's shields, which protect commits and the wait for a thread. So a
 cancel scope still chooses the moment, and the task shields itself as soon as that scope has cancelled it.
+
+anyio has no public way to learn that moment: `cancel_called` is true while a shield still holds the cancellation back.
+So the task overrides `Task.cancel`, and recognises its own scope by the reason in the message. If anyio changes this,
+`tests/unit/domain/test_anyio_cancellation.py` fails.
 """
 
 import asyncio

@@ -1,15 +1,15 @@
-"""A stall of the journal leaves exactly one worker with the turn, and delivers no command twice."""
+"""A stall of the journal leaves exactly one worker with the turn, and delivers no command and runs no job twice."""
 
 import asyncio
 from dataclasses import dataclass
 
 import pytest
 
-from calliope.domain import Complete, Process, ProcessManager, Receptor, Send
+from calliope.domain import Complete, Once, Process, ProcessManager, Receptor, Scheduler, Send
 from calliope.domain.reacting.leader_election import LOST_SECONDS, RENEW_SECONDS, TurnLostError, queued
 from calliope.flow.clock import LOOP_CLOCK
 from calliope.stores.notes import page_of_ids
-from tests.unit.domain.fleet import with_fleet, worker_name
+from tests.unit.domain.fleet import in_seconds, with_fleet, worker_name
 
 
 @dataclass
@@ -86,6 +86,56 @@ async def test_a_worker_that_freezes_during_a_stall_is_replaced_after_it(fleet, 
     await asyncio.sleep(30 + seconds)
 
     assert [name for name, _ in billed] == ["1", "1"]
+
+
+async def begin_long_job(fleet, runners):
+    async def bill(run):
+        runners.append(worker_name.get())
+        await asyncio.sleep(1_000)
+
+    fleet.start(lambda journal: Scheduler(journal, "office", {"bill": bill}).run(), 1, 2, 3)
+    await asyncio.sleep(1)
+    async with fleet.journal() as journal:
+        await Scheduler(journal, "office").schedule("june", "bill", Once(in_seconds()))
+    await asyncio.sleep(3)
+
+
+@pytest.mark.parametrize("stalls", [[25], [33], [100], [31] * 6], ids=str)
+@pytest.mark.parametrize("renewal_delay", [0, 9])
+@with_fleet
+async def test_a_stall_does_not_run_a_living_job_twice(fleet, stalls, renewal_delay):
+    await begin_long_job(fleet, runners := [])
+    fleet.cut_off.add(runners[0])  # its renewal gets the lock last, or waits for a repetition
+    fleet.slow = dict(enumerate(stalls, fleet.commits))
+    async with fleet.journal() as journal:
+        await journal.event_stream("order", Ordered).persist(Ordered("1"))
+    await asyncio.sleep(renewal_delay)
+    fleet.cut_off.clear()
+    await asyncio.sleep(sum(stalls) + 60)
+
+    assert len(runners) == 1
+
+
+@pytest.mark.parametrize(("stall", "seconds"), [(0, 30), (40, 40 + 15)])
+@with_fleet
+async def test_the_job_of_a_frozen_scheduler_is_taken_over_also_after_a_stall(fleet, stall, seconds):
+    await begin_long_job(fleet, runners := [])
+    fleet.frozen.add(runners[0])
+    fleet.stall(stall)
+    async with fleet.journal() as journal:
+        await journal.event_stream("order", Ordered).persist(Ordered("1"))
+    await asyncio.sleep(seconds - stall)
+
+    assert len(runners) == 2
+
+
+@with_fleet
+async def test_watching_a_healthy_run_writes_nothing(fleet):
+    await begin_long_job(fleet, [])
+    before = fleet.commits
+    await asyncio.sleep(200)
+
+    assert fleet.commits - before <= 200 / 10 + 3 * 200 / 20  # the renewals of the run, and of three worker notes
 
 
 @with_fleet

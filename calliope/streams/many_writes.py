@@ -4,13 +4,12 @@ A thousand calls of `persist` need a task each, and several objects for each tas
 so that Python's garbage collector has little to do.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar
+from collections.abc import Sequence
+from typing import Generic, NamedTuple, TypeVar
 
-from calliope.events.recorded_event import PersistReply, RecordedEvent
+from calliope.events.recorded_event import PersistReply
 from calliope.runtime.submitting import outcomes_of
-from calliope.stores.protocol import AppendRequest, EventStore
-from calliope.stores.record import StoredRecord
+from calliope.streams.write_path import Part, WritePath
 
 E = TypeVar("E")
 
@@ -19,14 +18,12 @@ class PreparedWrite(NamedTuple, Generic[E]):
     """Events for one stream that are checked and encoded. `EventStream.prepared` returns it.
 
     Attributes:
-        store: the store of the stream.
-        request: the events.
-        record_of: returns the recorded event of a stored record.
+        path: that of the stream's journal.
+        part: the events.
     """
 
-    store: EventStore
-    request: AppendRequest
-    record_of: Callable[[StoredRecord], RecordedEvent[E]]
+    path: WritePath
+    part: Part[E]
 
 
 async def persisted_together(writes: Sequence[PreparedWrite[E]]) -> list[PersistReply[E] | Exception]:
@@ -34,8 +31,8 @@ async def persisted_together(writes: Sequence[PreparedWrite[E]]) -> list[Persist
 
     Cancellation stops the wait, not the writes: persist them again with the same event ids.
     """
-    outcomes: list[Any] = await outcomes_of([write.store.append(write.request) for write in writes])
+    outcomes = await outcomes_of([write.path.store((write.part,)) for write in writes])
     return [
-        outcome if isinstance(outcome, Exception) else PersistReply(outcome, write.record_of)
+        outcome if isinstance(outcome, Exception) else PersistReply(outcome[0], write.part.record_of)
         for write, outcome in zip(writes, outcomes, strict=True)
     ]

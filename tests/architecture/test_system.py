@@ -25,6 +25,7 @@ NOT_REPLACED = {
 SUSPECT = re.compile("|".join(rf"{name.rpartition('.')[2]}\b" for name in [*REPLACED, *NOT_REPLACED, "Random"]))
 
 NOT_IN_STORIES = (
+    "calliope/runtime/hurry/",  # a story turns it off
     "calliope/stores/lanes/",  # the journals of a story are in memory
     "calliope/stores/nats/",
     "calliope/stores/postgres/",

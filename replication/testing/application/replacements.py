@@ -40,7 +40,10 @@ CHANCE: Replacements = {
     "os.urandom": _random_bytes,
     "random._urandom": _random_bytes,  # the source of `secrets` and `SystemRandom`
 }
-THREADS: Replacements = {"anyio.to_thread.run_sync": _in_this_thread}
+THREADS: Replacements = {
+    "anyio.to_thread.run_sync": _in_this_thread,
+    "calliope.runtime.hurry.system.threads_compete": lambda _: False,  # real CPU time must not decide about timers
+}
 
 
 @contextmanager

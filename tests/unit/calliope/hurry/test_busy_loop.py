@@ -1,0 +1,154 @@
+"""No call starves beside a task that computes and yields. The task runs until the call ends, so no timing decides."""
+
+import sys
+import threading
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+
+import anyio
+import anyio.lowlevel
+import pytest
+import trio
+from trio.testing import MockClock
+
+from calliope import Journal
+from calliope.domain import SqlView
+from calliope.runtime.hurry import calls, system
+from calliope.runtime.hurry.switch_interval import KEEP_VARIABLE, SWITCH_INTERVAL
+from calliope.runtime.threads import Threads, run_in_thread
+from tests.helpers.waiting import PATIENCE_SECONDS
+
+pytestmark = pytest.mark.anyio
+
+
+@dataclass
+class Paid:
+    cents: int
+
+
+@asynccontextmanager
+async def computing(turn_seconds: float = 0.001) -> AsyncIterator[None]:
+    async def compute() -> None:
+        while True:
+            end = time.perf_counter() + turn_seconds
+            while time.perf_counter() < end:
+                pass
+            await anyio.lowlevel.checkpoint()
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(compute)
+        with anyio.fail_after(PATIENCE_SECONDS):
+            yield
+        tasks.cancel_scope.cancel()
+
+
+@pytest.fixture
+def pauses(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
+    """Whether other threads have used each pause."""
+    made, pause = [], calls._pause
+    monkeypatch.setattr(calls, "_pause", lambda: made.append(pause()) or made[-1])
+    return made
+
+
+@pytest.fixture
+def looks(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """The delay of each timer."""
+    planned, plan = [], calls.Hurry._plan_look
+    monkeypatch.setattr(calls.Hurry, "_plan_look", lambda self, seconds: (planned.append(seconds), plan(self, seconds)))
+    return planned
+
+
+def pretend_shares(monkeypatch: pytest.MonkeyPatch, process: float, thread: float) -> None:
+    monkeypatch.setattr(system.CpuShare, "restart", lambda _: (process, thread))
+
+
+@pytest.mark.parametrize("turn_seconds", [0.000_02, 0.001])
+@pytest.mark.parametrize("keeps_interval", ["0", "1"])
+async def test_a_journal_opens_writes_reads_and_closes(tmp_path, monkeypatch, turn_seconds, keeps_interval):
+    monkeypatch.setenv(KEEP_VARIABLE, keeps_interval)
+    async with computing(turn_seconds), Journal.open(tmp_path / "shop.db") as journal:
+        await journal.event_stream("order", Paid).persist(Paid(5))
+        assert await journal.event_stream("order", Paid).query().run_collect() == [Paid(5)]
+
+
+async def test_a_live_query_gets_the_event_of_another_process(tmp_path):
+    path, has_begun = tmp_path / "shop.db", threading.Event()
+
+    async def write() -> None:
+        async with Journal.open(path) as other:
+            await other.event_stream("order", Paid).persist(Paid(5))
+
+    writer = threading.Thread(target=lambda: has_begun.wait() and anyio.run(write))
+    async with Journal.open(path) as journal:
+        writer.start()
+        async with computing():
+            has_begun.set()
+            assert await journal.event_stream("order", Paid).live_query().run_first() == Paid(5)
+        await run_in_thread(writer.join)
+
+
+@pytest.mark.event_loops("asyncio")
+async def test_a_view_opens_and_answers(tmp_path):
+    async with computing(0.000_02), SqlView(tmp_path / "view.db", "CREATE TABLE IF NOT EXISTS paid (cents)") as view:
+        assert await view.fetch("SELECT count(*) FROM paid") == [(0,)]
+
+
+@pytest.mark.parametrize("kind", ["shared", "own"])
+async def test_a_loop_that_is_busy_pauses_until_a_call_in_a_thread_ends(monkeypatch, pauses, kind):
+    pretend_shares(monkeypatch, 1, 1)
+
+    def wait() -> None:
+        while len(pauses) < 3:
+            time.sleep(0.001)
+
+    with anyio.fail_after(PATIENCE_SECONDS):
+        await (run_in_thread(wait, abandon_on_cancel=True) if kind == "shared" else Threads(1).run(wait))
+
+
+async def test_pauses_that_no_thread_uses_become_rare(monkeypatch, pauses, looks):
+    pretend_shares(monkeypatch, 1, 1)
+    with calls.Hurried():
+        while len(pauses) < 6:  # noqa: ASYNC110 - nothing announces a pause
+            await anyio.sleep(0.01)
+    assert not any(pauses)
+    assert looks[:7] == [0.002, 0.004, 0.008, 0.016, 0.02, 0.02, 0.02]
+
+
+async def test_an_idle_process_neither_pauses_nor_changes_the_interval(tmp_path, monkeypatch, pauses):
+    pretend_shares(monkeypatch, 0.1, 0.1)
+    changes = []
+    monkeypatch.setattr(SWITCH_INTERVAL, "_lower", changes.append)
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        await journal.event_stream("order", Paid).persist(Paid(5))
+        await run_in_thread(time.sleep, 0.02)
+    assert (pauses, changes) == ([], [])
+
+
+async def test_a_closed_journal_leaves_no_call_and_no_store(tmp_path):
+    hurry = calls.hurry()
+    async with Journal.open(tmp_path / "shop.db") as journal:
+        orders = journal.event_stream("order", Paid)
+        for call in orders.query().run_collect, lambda: orders.persist(Paid(5)):
+            with anyio.move_on_after(0):
+                await call()
+    with anyio.fail_after(PATIENCE_SECONDS):
+        while hurry._calls:  # noqa: ASYNC110 - a read may still be on its way back
+            await anyio.sleep(0.01)
+    assert hurry._store_count == 0
+
+
+def test_a_clock_that_jumps_does_not_stop_at_each_look(looks):
+    async def wait_a_day() -> None:
+        calls.hurry().add_store()
+        await trio.sleep(86_400)
+
+    trio.run(wait_a_day, clock=MockClock(autojump_threshold=0))
+    assert len(looks) < 1_000
+
+
+async def test_without_a_gil_no_timer_runs(monkeypatch):
+    monkeypatch.setattr(sys, "_is_gil_enabled", lambda: False, raising=False)
+    with calls.Hurried():
+        assert calls.hurry()._cancel_look is None

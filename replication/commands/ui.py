@@ -89,8 +89,8 @@ def serve_page(
 
     Programs can use the journal at the same time. A node serves the same page at /ui, so it needs no second command.
 
-    Without --http-token-file, --http-rights-file or --http-access, the command makes a token at each start, and prints
-    the address of the page with it.
+    Without --http-token-file, --http-rights-file or --http-access, the command makes a token at each start. A terminal
+    shows the address of the page with that token. Other output, such as a container's log, names the token's file.
     """
     mistakes: list[str] = []
     with checked_arguments():

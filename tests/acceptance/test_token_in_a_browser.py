@@ -22,8 +22,7 @@ def test_the_page_takes_the_token_from_its_address_also_after_a_restart(tmp_path
     machine = Machine(tmp_path)
 
     def started(address):
-        process = machine.begin("ui", "shop.db", "--http", address)
-        return process, process.stdout.readline().removeprefix("The page is at ").strip()
+        return machine.page_in_terminal("ui", "shop.db", "--http", address)
 
     try:
         first, printed = started("127.0.0.1:0")

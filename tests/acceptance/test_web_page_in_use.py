@@ -197,8 +197,8 @@ def test_the_page_says_that_it_is_out_of_date_while_its_server_hangs_or_is_gone(
             pass
 
     anyio.run(create)
-    command = machine.begin("ui", "shop.db", "--http", "127.0.0.1:0")
-    url, token = command.stdout.readline().removeprefix("The page is at ").strip().split("/ui")
+    command, printed = machine.page_in_terminal("ui", "shop.db", "--http", "127.0.0.1:0")
+    url, token = printed.split("/ui")
     with nginx(url, path="/shop") as proxy, opened_page(f"{proxy}/ui{token}", PATIENCE_SECONDS) as page:
         expect(page.get_by_role("heading", level=1)).to_have_text("Overview")
         note = page.get_by_text("may be out of date")

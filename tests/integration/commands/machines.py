@@ -55,18 +55,33 @@ class Machine:
         environment = {"PYTHONPATH": str(ROOT), "PATH": os.environ["PATH"], "HOME": str(folder)}
         self.environment = {**environment, "PYTHONWARNINGS": "error", "COLUMNS": "120"}
         self.processes: list[subprocess.Popen[str]] = []
+        self._terminals: list[int] = []
 
-    def begin(self, *arguments: str) -> "subprocess.Popen[str]":
+    def begin(self, *arguments: str, output: int = subprocess.PIPE) -> "subprocess.Popen[str]":
         process = subprocess.Popen(
             [*COMMAND, *arguments],
             cwd=self.folder,
             env=self.environment,
-            stdout=subprocess.PIPE,
+            stdout=output,
             stderr=subprocess.PIPE,
             text=True,
         )
         self.processes.append(process)
         return process
+
+    def page_in_terminal(self, *arguments: str) -> "tuple[subprocess.Popen[str], str]":
+        """Start a command whose output is a terminal; return it, and the address of its page."""
+        ours, theirs = os.openpty()
+        self._terminals.append(ours)
+        try:
+            process = self.begin(*arguments, output=theirs)
+        finally:
+            os.close(theirs)
+        shown = ""
+        while (found := re.search(r"The page is at (\S+).*\n", shown)) is None:
+            assert select.select([ours], [], [], PATIENCE_SECONDS)[0], shown
+            shown += os.read(ours, 4096).decode()
+        return process, found[1]
 
     def run(self, *arguments: str) -> tuple[int, str, str]:
         process = self.begin(*arguments)
@@ -78,6 +93,8 @@ class Machine:
             if process.poll() is None:
                 process.kill()
             process.communicate()
+        while self._terminals:
+            os.close(self._terminals.pop())
 
 
 def write_certificate(folder: Path) -> None:

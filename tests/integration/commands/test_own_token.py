@@ -1,19 +1,23 @@
 """Without an option for access, `calliope node` and `calliope ui` admit only the user who started them."""
 
+import os
 import re
 import shlex
 import signal
+import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
+import anyio
 import pytest
 
+from calliope import Journal
 from replication.commands.own_token import kept_for_owner, with_own_token
 from tests.helpers.waiting import block_until
-from tests.integration.commands.machines import COMMAND, PATIENCE_SECONDS, Machine, Service
+from tests.integration.commands.machines import PATIENCE_SECONDS, Machine, Service
 
 NODE = ("node", "--data", "shop.db", "--replica-id", "shop", "--http")
 TOKEN = "t" * 32
@@ -39,8 +43,10 @@ def status_of(url: str, token: str = "") -> int:
 
 
 def page_of(process: "subprocess.Popen[str]") -> tuple[str, str]:
-    """Return the URL and the token in the next line of a command."""
-    return re.fullmatch(r"The page is at (\S+)/ui#token=(\w+)\n", process.stdout.readline()).groups()
+    """Return the URL in the next line of a command, and the token in the file that the line names."""
+    line = r"The page is at (\S+)/ui \(its token is in (\S+)\)\. For a container, run: docker exec CONTAINER cat \2\n"
+    url, file = re.fullmatch(line, process.stdout.readline()).groups()
+    return url, Path(file).read_text().split()[-1]
 
 
 def test_a_node_admits_its_owner_without_an_option_and_a_stranger_only_to_its_probes(machine: Machine) -> None:
@@ -102,15 +108,30 @@ def test_one_flag_admits_every_user_of_the_machine(machine: Machine) -> None:
     assert not (machine.folder / ".calliope").exists()
 
 
-def test_the_token_is_not_printed_into_a_file_that_other_users_can_read(machine: Machine) -> None:
-    log = machine.folder / "node.log"
-    with log.open("w") as output:
-        log.chmod(0o644)
-        command = [*COMMAND, *NODE, "127.0.0.1:0"]
-        machine.processes.append(
-            subprocess.Popen(command, cwd=machine.folder, env=machine.environment, stdout=output, text=True)
-        )
-    block_until(lambda: "curl" in log.read_text())
+@pytest.mark.parametrize("command", [NODE, ("ui", "shop.db", "--http")], ids=["node", "ui"])
+@pytest.mark.parametrize("output", ["terminal", "pipe", "socket", "private file"])
+def test_only_a_terminal_shows_the_token(machine: Machine, command: tuple[str, ...], output: str) -> None:
+    async def create() -> None:
+        async with Journal.open(machine.folder / "shop.db"):
+            pass
+
+    anyio.run(create)
+    if output == "terminal":
+        url, token = machine.page_in_terminal(*command, "127.0.0.1:0")[1].split("/ui#token=")
+        assert status_of(f"{url}/ui/data/about", token) == 200
+        return
+    if output == "private file":
+        log = machine.folder / "node.log"
+        theirs, ours = os.open(log, os.O_CREAT | os.O_WRONLY, 0o600), os.open(log, os.O_RDONLY)
+    else:
+        ours, theirs = os.pipe() if output == "pipe" else (end.detach() for end in socket.socketpair())
+    process = machine.begin(*command, "127.0.0.1:0", output=theirs)
+    os.close(theirs)
+    block_until(lambda: any(file.read_text() for file in machine.folder.glob(".calliope/*")))
     [file] = (machine.folder / ".calliope").iterdir()
-    assert file.read_text().split()[-1] not in log.read_text()
-    assert f"its token is in {file}" in log.read_text()
+    token = file.read_text().split()[-1]
+    process.terminate()
+    logged = process.communicate(timeout=PATIENCE_SECONDS)[1]
+    with open(ours) as printed:
+        logged += printed.read()
+    assert (token in logged, f"its token is in {file}" in logged) == (False, True)

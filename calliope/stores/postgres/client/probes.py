@@ -6,27 +6,37 @@ from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import copy_context
 from dataclasses import replace
-from typing import Any
+from typing import Any, Literal
 
 from calliope.stores.postgres.client import takeover
 from calliope.stores.postgres.client.drivers import end_connection
 from calliope.stores.postgres.client.lent import give_back
 from calliope.stores.postgres.client.takeover import TIMELINE, WHICH_SERVER, Server
 
+Answer = Server | Literal["refused"] | None
+"""The server that has answered; "refused" if it has refused the password; None after any other failure."""
 
-def ask_in_thread(connect: Callable[[], Any], *, with_timeline: bool) -> Future[Server | None]:
-    """Begin to ask with psycopg 3 or psycopg2. The result is None if no server answers.
+
+def answer_after(error: Exception) -> Answer:
+    """Return the answer of a failed question. libpq gives a failed login no SQLSTATE, so only its text tells."""
+    return "refused" if "authentication failed" in str(error) else None
+
+
+def ask_in_thread(connect: Callable[[], Any], *, with_timeline: bool) -> Future[Answer]:
+    """Begin to ask with psycopg 3 or psycopg2.
 
     Args:
         connect: returns a new connection.
         with_timeline: whether to ask for the timeline too, because several hosts may accept writes.
     """
-    answer = Future[Server | None]()
+    answer = Future[Answer]()
 
     def ask() -> None:
-        found = None
-        with suppress(Exception):  # each driver has errors of its own, and they all mean that no primary is known
+        found: Answer
+        try:
             found = _server_behind(connect(), with_timeline=with_timeline)
+        except Exception as error:
+            found = answer_after(error)
         answer.set_result(found)
 
     try:

@@ -123,3 +123,53 @@ def test_a_missed_question_leads_no_part_back_to_the_old_primary(world):
         for future, answer in zip(world.asked[-2:], answers, strict=True):
             future.set_result(answer)
         assert (world.use(part, NEW), hosts.primary_first(BOTH)["host"]) == ("stays", "b,a")
+
+
+@pytest.mark.parametrize("answer", [None, OLD], ids=["fails", "is slow"])
+@pytest.mark.parametrize("pause", [0.1, 30])
+def test_after_a_question_has_hung_the_next_ones_delay_a_part_only_briefly(world, answer, pause):
+    part = world.part(ONE, OLD)
+    assert [world.use(part, OLD, after=each) for each in (60, 3.1)] == ["waits", "stays"]
+    for _ in range(3):
+        world.now += 8
+        world.asked[-1].set_result(answer)
+        world.use(part, OLD, after=pause)
+        assert world.use(part, OLD, after=0.3) == "stays"
+    assert len(world.asked) == 4
+
+
+def test_a_quick_answer_lets_parts_wait_again(world):
+    part = world.part(ONE, OLD)
+    assert [world.use(part, OLD, after=each) for each in (60, 3.1, 60, 0.3)] == ["waits", "stays", "waits", "stays"]
+    world.asked[-1].set_result(OLD)
+    assert [world.use(part, OLD, after=each) for each in (60, 2)] == ["waits", "waits"]
+    world.asked[-1].set_result(NEW)
+    assert world.use(part, OLD) == "leaves"
+
+
+def test_a_host_that_always_hangs_beside_the_primary_does_not_shorten_the_wait(world):
+    part = world.part(BOTH, OLD)
+    world.use(part, OLD)
+    world.asked[0].set_result(OLD)
+    assert [world.use(part, OLD, after=each) for each in (1.1, 3, 60, 2)] == ["stays", "stays", "waits", "waits"]
+
+
+@pytest.mark.parametrize(("answer", "count"), [("refused", 2), (None, 20)])
+def test_a_refused_password_is_tried_again_only_after_a_minute(world, answer, count):
+    part = world.part(ONE, OLD)
+    for _ in range(120):
+        assert world.use(part, OLD, after=1) == "stays" or not world.asked[-1].done()
+        if world.asked and not world.asked[-1].done():
+            world.asked[-1].set_result(answer)
+    assert len(world.asked) == count
+
+
+def test_after_a_refused_password_a_silent_connection_still_asks_and_a_new_one_ends_the_pause(world):
+    part = world.part(ONE, OLD)
+    for count in (1, 2):
+        world.now += 6
+        assert part.is_pending(OLD, None, since=world.now)
+        world.asked[-1].set_result("refused")
+        assert (world.use(part, OLD, after=11), len(world.asked)) == ("stays", count)
+    part.reached(OLD, world.now)
+    assert world.use(part, OLD, after=11) == "waits"

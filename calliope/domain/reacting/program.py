@@ -8,7 +8,8 @@ for signs of life instead.
 import os
 from pathlib import Path
 
-_BOOT = Path("/proc/sys/kernel/random/boot_id")
+from calliope.runtime.boots import boot_id
+
 _NAMESPACE = Path("/proc/self/ns/pid")
 
 _STARTED = 19
@@ -43,7 +44,7 @@ def _exists(pid: int) -> bool:
 def _place() -> str:
     """Return the boot id and the process namespace of this machine, or an empty text."""
     try:
-        return f"{_BOOT.read_text().strip()} {os.readlink(_NAMESPACE)}"
+        return f"{boot} {os.readlink(_NAMESPACE)}" if (boot := boot_id()) else ""
     except OSError:
         return ""
 

@@ -19,7 +19,7 @@ from calliope.stores.sqlite import frozen
 from replication.commands import hub as commands
 from replication.errors import SpaceError, SpaceUnavailableError
 from replication.http_api.guard.paths import HIDDEN_FOLDER, hide_paths, without_paths
-from replication.restarts import restores
+from replication.restarts import restores, run_file
 from replication.spaces import back_up_hub, health, move_out, open_spaces, restore_space
 from replication.spaces.backups import placing
 from tests.helpers.waiting import until
@@ -57,7 +57,7 @@ async def test_closing_on_a_full_disk_is_no_restore(tmp_path, monkeypatch, caplo
     monkeypatch.setattr(restores, "STOP_SECONDS", PATIENCE)
     if is_copied:  # the files of a copy have other times of change and of birth
         monkeypatch.setattr(restores, "_changed", lambda _: b"%d" % 2**62)
-        monkeypatch.setattr(restores, "birth_ns", lambda _: 2**62)
+        monkeypatch.setattr(run_file, "birth_ns", lambda _: 2**62)
     async with hub_in(tmp_path) as hub:
         await items_at(hub, "acme")
     assert ("after a restore" in caplog.text) == is_copied

@@ -3,8 +3,10 @@
 import json
 from pathlib import Path
 from random import Random
+from unittest.mock import AsyncMock
 
 import msgspec
+import pytest
 
 from calliope.stores.memory import MemoryStore
 from calliope.stores.versioned import LogEntry
@@ -17,7 +19,7 @@ from replication.core.replica import ReplicaCore
 from replication.core.stability import HELD
 from replication.keys.log_stretches import STRETCHES, LogStretches
 from replication.keys.search_cursor import SEARCH_CURSOR, SearchCursor
-from replication.restarts import restores
+from replication.restarts import restores, run_file
 
 SAMPLE = Path(__file__).parents[2] / "data" / "stored" / "replica-facts-1.json"
 FACTS = {name: bytes.fromhex(fact) for name, fact in json.loads(SAMPLE.read_text()).items()}
@@ -69,5 +71,22 @@ def test_listed_addresses_upgraded_members_and_the_birth_of_the_run_file(monkeyp
     core = ReplicaCore("anna", addresses=["10.0.0.2:7401", "10.0.0.3:7401"], **stored, **start)
     assert (core.member_count, core.are_all_upgraded) == (2, True)
     monkeypatch.setattr(restores, "_changed", lambda _: b"a later time")
-    monkeypatch.setattr(restores, "birth_ns", lambda path: 1798363800000000007 if path.name == "j-node-run" else 1)
+    monkeypatch.setattr(run_file, "birth_ns", lambda path: 1798363800000000007 if path.name == "j-node-run" else 1)
     assert [restores.fits_lock(facts["lock_changed"], Path(name)) for name in ("j-node", "copy-node")] == [True, False]
+
+
+@pytest.mark.anyio
+async def test_the_identity_of_the_run_file_and_the_boot_of_a_relaxed_node(monkeypatch):
+    sample = json.loads(SAMPLE.with_name("run-facts-1.json").read_text())
+    facts = {name: bytes.fromhex(fact) for name, fact in sample.items()}
+    births = {"j-node-run": 1798363800000000007, "j": 1798363700000000001, "j-mark": 1798363700000000002}
+    monkeypatch.setattr(restores, "_changed", lambda _: b"a later time")
+    for other, has_block, fits in [("", True, True), ("", False, False), *((name, True, False) for name in births)]:
+        monkeypatch.setattr(run_file, "birth_ns", lambda path, other=other: births[path.name] + (path.name == other))
+        monkeypatch.setattr(run_file, "_has_block", lambda _, has_block=has_block: has_block)
+        assert restores.fits_lock(facts["lock_changed"], Path("j-node")) == fits
+
+    store = MemoryStore()
+    for boot, was_cut in [(b"6f1d0c52-8a3e-4b7f-9d21-5c0e7a4b3f18", False), (b"another boot", True)]:
+        store.boot_id = AsyncMock(return_value=boot)
+        assert await restores.notice_power_cut(store, facts, has_mark=False) == was_cut

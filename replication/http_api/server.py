@@ -92,7 +92,7 @@ def application(
     Args:
         node: the node to serve.
         token: the token that clients must send. `Tokens` can be replaced while it runs, and an `Access` adds other
-            origins and a function that decides. `Tokens()`, without any, admits every user of the machine.
+            origins and a function that decides. `Tokens(admit_all=True)` admits every user of the machine.
         on_asked: called with each connection that sends a request.
         is_beyond_limit: returns whether to refuse a request because there are too many connections.
         page: what the web page shows and may change.
@@ -150,7 +150,7 @@ def serving(
     Args:
         node: an open node.
         address: "host:port"; with port 0 the system picks a free port.
-        token: as for `application`. `Tokens()` is allowed only with a loopback address.
+        token: as for `application`. `admit_all` is allowed only with a loopback address.
         page: what the web page shows and may change.
 
     Raises:

@@ -29,7 +29,7 @@ async def test_a_reader_gets_from_the_overview_to_the_fields_of_a_record(tmp_pat
         mill = await device.things.insert(Inspection("<b>Mill</b>", notes='a "loose" valve'))
     async with (
         Journal.open(tmp_path / "journal.db", read_only=True) as journal,
-        serving_journal(journal, "127.0.0.1:0", Tokens()) as url,
+        serving_journal(journal, "127.0.0.1:0", Tokens(admit_all=True)) as url,
     ):
         await anyio.to_thread.run_sync(look, url)
 
@@ -42,7 +42,7 @@ async def test_records_do_not_crowd_out_the_keys_of_a_replica(tmp_path):
             expect(page.get_by_role("link", name="visits")).to_be_visible()
             expect(page.locator("main")).not_to_contain_text("calliope:record:")
 
-    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0", Tokens()) as url:
+    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0", Tokens(admit_all=True)) as url:
         await device.things.insert([Inspection(f"Mill {number}") for number in range(60)])
         await device.node.replicator.update("visits", GCounter, lambda visits: visits.increment())
         await anyio.to_thread.run_sync(look, url)
@@ -61,7 +61,7 @@ async def test_a_reader_finds_a_record_by_its_id_and_its_words_are_whole(tmp_pat
             expect(page.locator("tbody a")).to_have_text([wanted])
             assert page.get_by_text(word).evaluate_all("all => all.map(one => one.getClientRects().length)") == [1] * 3
 
-    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0", Tokens()) as url:
+    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0", Tokens(admit_all=True)) as url:
         await device.things.insert([Inspection("Mill")] * 60)
         await device.things.insert(Inspection(word, status=word, notes=word, visits=1), id=wanted)
         await anyio.to_thread.run_sync(look, url)

@@ -341,7 +341,7 @@ async def test_a_failed_erasure_is_shown_until_it_is_done():
         await node.journal.event_stream("people", Registered).persist(Registered("ada", ADA))
         await node.journal.forget("ada")
         await save_erasure_report(node.journal, "addresses", ErasureReport(0, "<b>disk</b> full"))
-        async with serving(node, "127.0.0.1:0", Tokens()) as url:
+        async with serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url:
             await anyio.to_thread.run_sync(look, url)
 
 

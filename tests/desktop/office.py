@@ -11,7 +11,7 @@ from replication.spaces import Hub, SpaceError, back_up_hub
 async def main() -> None:
     async with Hub.open("hub") as hub, aiohttp.ClientSession() as browser:
         await hub.registry.add_space("acme")
-        async with hub.space("acme") as acme, serving(acme.node, "127.0.0.1:0", Tokens()) as url:
+        async with hub.space("acme") as acme, serving(acme.node, "127.0.0.1:0", Tokens(admit_all=True)) as url:
             (acme.folder / "photo.jpg").write_bytes(b"a photo")
             async with browser.get(f"{url}/ui") as page:
                 print("the page answers", page.status)

@@ -27,7 +27,7 @@ async def board_viewers(bench, size):
     """The counts include the clients, which run in this process."""
     node = await bench.enter(bench.node())
     await node.replicator.update("board", Tree, fill)
-    url = await bench.enter(serving(node, "127.0.0.1:0", Tokens()))
+    url = await bench.enter(serving(node, "127.0.0.1:0", Tokens(admit_all=True)))
     client = await bench.enter(aiohttp.ClientSession(url, read_bufsize=2**20))
     feeds = [await client.get(PATHS[number % 2]) for number in range(size)]
     await next_values(feeds)

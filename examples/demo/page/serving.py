@@ -58,7 +58,7 @@ async def serve_page(stage: Stage) -> None:
     """Serve the page until the user presses Ctrl-C."""
 
     def made(on_asked: OnAsked, is_beyond_limit: IsBeyondLimit) -> web.Application:
-        app = guarded(Tokens(), on_asked, is_beyond_limit)  # no token: the replicas hold only made-up data
+        app = guarded(Tokens(admit_all=True), on_asked, is_beyond_limit)  # the replicas hold only made-up data
         app[CLUSTER], app[CHANGES] = stage.cluster, {}
         app.add_routes(
             [
@@ -71,7 +71,7 @@ async def serve_page(stage: Stage) -> None:
         )
         return app
 
-    async with serving_application(made, f"127.0.0.1:{stage.port}", Tokens()) as url:
+    async with serving_application(made, f"127.0.0.1:{stage.port}", Tokens(admit_all=True)) as url:
         stage.display.act(f"Open {url}/ui and press Ctrl-C when you have finished")
         await anyio.sleep_forever()
 

@@ -30,8 +30,8 @@ async def two_sites():
         MemoryNetwork() as network,
         Node.open("memory://", replica_id="a", transport=network.transport("a", address="a")) as a,
         Node.open("memory://", replica_id="b", transport=network.transport("b", address="b"), peers=["a"]) as b,
-        serving(a, "127.0.0.1:0", Tokens()) as at_a,
-        serving(b, "127.0.0.1:0", Tokens()) as at_b,
+        serving(a, "127.0.0.1:0", Tokens(admit_all=True)) as at_a,
+        serving(b, "127.0.0.1:0", Tokens(admit_all=True)) as at_b,
         remote_editor(f"{at_a}/documents/team/plan") as ada,
         remote_editor(f"{at_b}/documents/team%2Fplan") as bob,
     ):
@@ -214,7 +214,7 @@ async def test_a_node_without_the_extra_runs_and_names_it_when_an_editor_connect
     monkeypatch.setitem(sys.modules, "pycrdt", None)
     async with (
         Node.open("memory://", replica_id="a") as node,
-        serving(node, "127.0.0.1:0", Tokens()) as url,
+        serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url,
         aiohttp.ClientSession() as session,
     ):
         with pytest.raises(aiohttp.WSServerHandshakeError) as refusal:
@@ -226,7 +226,7 @@ async def test_a_node_without_the_extra_runs_and_names_it_when_an_editor_connect
 async def test_a_client_at_the_bare_prefix_is_logged_as_hocuspocus(caplog):
     async with (
         Node.open("memory://", replica_id="a") as node,
-        serving(node, "127.0.0.1:0", Tokens()) as url,
+        serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url,
         aiohttp.ClientSession() as session,
     ):
         for _ in range(2):
@@ -236,7 +236,10 @@ async def test_a_client_at_the_bare_prefix_is_logged_as_hocuspocus(caplog):
 
 
 async def test_the_last_changes_of_an_editor_that_leaves_are_stored():
-    async with Node.open("memory://", replica_id="a") as node, serving(node, "127.0.0.1:0", Tokens()) as url:
+    async with (
+        Node.open("memory://", replica_id="a") as node,
+        serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url,
+    ):
         async with remote_editor(f"{url}/documents/plan") as ada:
             for _ in range(200):
                 await ada.type("a")
@@ -258,7 +261,10 @@ async def test_the_stored_sample_opens(sample, tmp_path):
 
 
 async def test_an_editor_that_leaves_during_its_handshake_is_no_error(caplog):
-    async with Node.open("memory://", replica_id="a") as node, serving(node, "127.0.0.1:0", Tokens()) as url:
+    async with (
+        Node.open("memory://", replica_id="a") as node,
+        serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url,
+    ):
         host, port = url.removeprefix("http://").split(":")
         with socket.create_connection((host, int(port)), timeout=10) as client:  # the node sees all of this at once
             client.sendall(

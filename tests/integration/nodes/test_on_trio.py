@@ -28,7 +28,7 @@ async def test_connecting_is_refused():
 async def test_the_http_api_is_refused():
     async with Node.open("memory://", replica_id="berlin") as node:
         with pytest.raises(RuntimeError, match=r"listening at 127\.0\.0\.1:0 needs asyncio"):
-            async with serving(node, "127.0.0.1:0", Tokens()):
+            async with serving(node, "127.0.0.1:0", Tokens(admit_all=True)):
                 pass
 
 

@@ -142,7 +142,7 @@ with Client(sys.argv[1], httpx_args={"trust_env": False}) as client:
 async def test_a_generated_python_client_has_a_function_for_every_route_and_runs(tmp_path):
     async with (
         Node.open("memory://", replica_id="berlin") as node,
-        serving(node, "127.0.0.1:0", Tokens()) as url,
+        serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url,
         aiohttp.ClientSession() as session,
     ):
         document = await (await session.get(f"{url}/openapi.json")).json()

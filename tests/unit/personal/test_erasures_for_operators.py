@@ -74,7 +74,7 @@ async def shown(url: str) -> tuple[list[str], list[str], dict]:
 
 
 async def test_a_failed_erasure_is_shown_until_it_is_done(cluster):
-    async with cluster.node("a") as a, serving(a, "127.0.0.1:0", Tokens()) as url:
+    async with cluster.node("a") as a, serving(a, "127.0.0.1:0", Tokens(admit_all=True)) as url:
         async with cluster.node("b", "a") as b:
             await people(a).persist(BOTH)
             await emails(b, 2)
@@ -113,7 +113,7 @@ async def test_a_store_of_keys_that_fails_is_shown_until_the_node_has_destroyed_
             super().destroy(key_ids)
 
     with Failing(":memory:") as keys:
-        async with cluster.node("a", keys=keys) as a, serving(a, "127.0.0.1:0", Tokens()) as url:
+        async with cluster.node("a", keys=keys) as a, serving(a, "127.0.0.1:0", Tokens(admit_all=True)) as url:
             await people(a).persist(BOTH)
             with pytest.raises(OSError, match="away"):
                 await a.journal.forget("ada")

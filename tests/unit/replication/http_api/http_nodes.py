@@ -94,7 +94,9 @@ def node_of(network: MemoryNetwork, replica_id: str, peers: tuple[str, ...] = ()
 
 @asynccontextmanager
 async def api_of(node: Node, token: bytes = b"", **options) -> AsyncIterator[Api]:
-    async with TestClient(TestServer(application(node, Tokens() if token == b"" else token, **options))) as client:
+    async with TestClient(
+        TestServer(application(node, Tokens(admit_all=True) if token == b"" else token, **options))
+    ) as client:
         yield Api(node, client)
 
 

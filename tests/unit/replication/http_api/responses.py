@@ -94,7 +94,9 @@ async def page_of(token=b"", **settings):
         orders = Repository(journal, Decider([], lambda command, state: command, evolve), Ordered | Paid)
         page = PageSettings(aggregates=[orders], **settings)
         async with (
-            serving_journal(journal, "127.0.0.1:0", Tokens() if token == b"" else token, page=page) as url,
+            serving_journal(
+                journal, "127.0.0.1:0", Tokens(admit_all=True) if token == b"" else token, page=page
+            ) as url,
             aiohttp.ClientSession(url) as client,
         ):
             yield Page(client, journal)

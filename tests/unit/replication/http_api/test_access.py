@@ -61,17 +61,28 @@ async def test_web_pages_do_not_reach_a_node():
 @pytest.mark.parametrize(
     ("address", "token", "reason"),
     [
-        ("0.0.0.0:80", Tokens(), "loopback address"),
-        ("[::]:80", Tokens(), "loopback address"),
-        ("example.org:80", Tokens(), "loopback address"),
-        ("127.0.0.1:80", b"", r"the token is empty.*pass Tokens\(\)"),
+        ("0.0.0.0:80", Tokens(admit_all=True), "loopback address"),
+        ("[::]:80", Tokens(admit_all=True), "loopback address"),
+        ("example.org:80", Tokens(admit_all=True), "loopback address"),
+        ("127.0.0.1:80", b"", r"the token is empty.*pass Tokens\(admit_all=True\)"),
         ("127.0.0.1:80", b"short", "at least 16 bytes, not 5"),
-        ("127.0.0.1", Tokens(), "host:port"),
+        ("127.0.0.1", Tokens(admit_all=True), "host:port"),
     ],
 )
 def test_an_address_reachable_from_other_machines_needs_a_token(address, token, reason):
     with pytest.raises(ValueError, match=reason):
         checked_place(address, token)
+
+
+@pytest.mark.parametrize("kind", [Tokens, server.Access])
+async def test_an_empty_list_of_tokens_admits_no_caller_until_tokens_are_loaded(kind):
+    tokens = kind(*[])
+    async with api(token=tokens) as berlin:
+        assert [await status(berlin), await status(berlin, Authorization="Bearer ")] == [401, 401]
+        async with berlin.client.get("/keys") as refusal:
+            assert "Tokens(admit_all=True)" in await refusal.text()
+        tokens.replace(TOKEN.encode())
+        assert [await status(berlin), await status(berlin, Authorization=f"Bearer {TOKEN}")] == [401, 200]
 
 
 def test_a_program_must_say_which_callers_it_admits():
@@ -83,17 +94,17 @@ def test_a_program_must_say_which_callers_it_admits():
 
 def test_with_a_token_the_api_may_listen_on_any_address():
     assert checked_place("0.0.0.0:7400", b"k" * 16) == ("0.0.0.0", 7400)
-    assert checked_place("[::1]:0", Tokens()) == ("::1", 0)
+    assert checked_place("[::1]:0", Tokens(admit_all=True)) == ("::1", 0)
 
 
 async def test_an_address_in_use_is_an_error_of_its_own():
     async with (
         MemoryNetwork() as network,
         node_of(network, "berlin") as node,
-        serving(node, "127.0.0.1:0", Tokens()) as url,
+        serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url,
     ):
         with pytest.raises(ListenError, match="cannot listen on 127"):
-            async with serving(node, url.removeprefix("http://"), Tokens()):
+            async with serving(node, url.removeprefix("http://"), Tokens(admit_all=True)):
                 pass
 
 
@@ -102,7 +113,7 @@ async def served() -> AsyncIterator[tuple[str, int]]:
     async with (
         MemoryNetwork() as network,
         node_of(network, "berlin") as node,
-        serving(node, "127.0.0.1:0", Tokens()) as url,
+        serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url,
     ):
         host, _, port = url.removeprefix("http://").partition(":")
         yield host, int(port)

@@ -283,7 +283,7 @@ async def asked(url, path):
 async def test_a_client_that_does_not_read_blocks_no_other_one():
     async with (
         api() as berlin,
-        serving(berlin.node, "127.0.0.1:0", Tokens()) as url,
+        serving(berlin.node, "127.0.0.1:0", Tokens(admit_all=True)) as url,
         asked(url, "/feed"),
         feed(berlin, "/feed") as response,
     ):
@@ -296,7 +296,7 @@ async def test_a_client_that_does_not_read_blocks_no_other_one():
 
 async def test_feeds_whose_clients_have_gone_leave_nothing_behind():
     paths = ("/feed", "/streams/room/feed", "/streams/none/feed", "/keys/visits/feed", "/keys/none/feed")
-    async with api() as berlin, serving(berlin.node, "127.0.0.1:0", Tokens()) as url:
+    async with api() as berlin, serving(berlin.node, "127.0.0.1:0", Tokens(admit_all=True)) as url:
         await say(berlin, "1")
         await berlin.do("visits", "GCounter", "increment")
         before = len(asyncio.all_tasks())

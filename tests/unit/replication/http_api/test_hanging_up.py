@@ -17,13 +17,13 @@ pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
 def application_with(route: web.RouteDef) -> web.Application:
-    app = guarded(Tokens(), lambda transport: None, lambda request: False)
+    app = guarded(Tokens(admit_all=True), lambda transport: None, lambda request: False)
     app.add_routes([route])
     return app
 
 
 def on_its_own_port(app):
-    return serving_application(lambda *_: app, "127.0.0.1:0", Tokens())
+    return serving_application(lambda *_: app, "127.0.0.1:0", Tokens(admit_all=True))
 
 
 @asynccontextmanager

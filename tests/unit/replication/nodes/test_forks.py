@@ -156,7 +156,11 @@ async def test_a_fork_of_the_log_from_before_the_first_node_is_reported(opened, 
 @pytest.mark.slow
 async def test_the_health_check_fails_until_the_operator_has_replaced_one_side(opened, fork):
     await fork("ab", "x")
-    async with opened("server") as server, serving(server, "127.0.0.1:0", Tokens()) as url, ClientSession() as session:
+    async with (
+        opened("server") as server,
+        serving(server, "127.0.0.1:0", Tokens(admit_all=True)) as url,
+        ClientSession() as session,
+    ):
 
         async def health(route="health"):
             async with session.get(f"{url}/{route}") as response:

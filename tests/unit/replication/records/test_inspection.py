@@ -152,7 +152,7 @@ async def test_the_page_lists_collections_records_and_keys_without_a_node(device
     monkeypatch.setattr(journal_keys, "PAGE_VALUES", 2)
     async with (
         Journal.open(tmp_path / "journal.db", read_only=True) as journal,
-        serving_journal(journal, "127.0.0.1:0", Tokens()) as url,
+        serving_journal(journal, "127.0.0.1:0", Tokens(admit_all=True)) as url,
         aiohttp.ClientSession(url, raise_for_status=True) as client,
     ):
 
@@ -196,7 +196,7 @@ async def test_records_do_not_crowd_out_keys_in_the_status_on_a_terminal(tmp_pat
         return {word for word in (*keys, "calliope:record:", "more", "Records") if word in screen.getvalue()}
 
     keys = ("basket", "cart", "wishes")
-    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0", Tokens()) as url:
+    async with alone(tmp_path) as device, serving(device.node, "127.0.0.1:0", Tokens(admit_all=True)) as url:
         await device.things.insert([Inspection("Mill"), Inspection("Lift"), Inspection("Pump")])
         await add(device.node, *keys)
 

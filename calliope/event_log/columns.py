@@ -83,7 +83,7 @@ class LogRow(NamedTuple):
     event: NewEvent
 
 
-_codec = EventCodec(UntypedEvent)
+_codec = EventCodec(UntypedEvent, marked=lambda _: ())  # the import encrypts later, with the keys of its journal
 
 
 ReadTime = Callable[[object], str]

@@ -2,11 +2,16 @@
 
 The position is recorded in the follower's log before anything is handled. So "now" means the moment of the very first
 run, even if that run was killed, if several processes started together, or if the follower's checkpoint is lost.
+
+A new or restored site may receive the *history* of its cluster only after that moment. So there the time is recorded
+too, and replicated events from before it are left out. Once a home has caught up, positions alone decide again, so that
+a site with a slow clock loses no later event.
 """
 
 from typing import Literal
 from weakref import WeakKeyDictionary
 
+from calliope.domain.homes import watch_of
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.journal import Journal
 from calliope.limits import checked_number
@@ -33,8 +38,10 @@ def checked_after(after: After) -> After:
     return after if after == "now" else checked_number("after", after)
 
 
-async def first_position(journal: Journal, log: FollowerLog, after: After) -> int:
+async def first_position(journal: Journal, log: FollowerLog, after: After, *, is_waiting: bool = False) -> int:
     """Return the position after which a follower without a checkpoint starts, and record it.
+
+    `is_waiting` says that the follower waits for its home, whose node may never have run.
 
     Raises:
         ValueError: the journal has no such position.
@@ -47,17 +54,19 @@ async def first_position(journal: Journal, log: FollowerLog, after: After) -> in
     elif known < len(setbacks):
         position = await log.start_at(min(earlier, *setbacks[known:]))
     else:
-        position = await _new_start(journal, log, after)
+        position = await _new_start(journal, log, after, is_waiting=is_waiting)
     if after != 0:
         starts[log.follower] = position, len(setbacks)
     return position
 
 
-async def _new_start(journal: Journal, log: FollowerLog, after: After) -> int:
+async def _new_start(journal: Journal, log: FollowerLog, after: After, *, is_waiting: bool) -> int:
     if after == 0:
         return 0
     if after == "now":
-        return await log.start_at(await journal.head())
+        site, now = watch_of(journal).site, journal.now()
+        awaits_history = is_waiting or site.is_first or (site.behind and site.replica_id)
+        return await log.start_at(await journal.head(), now if awaits_history else 0)
     if after > (head := await head_after_standby(journal.store, after, log.title)):
         raise ValueError(f"{log.title} cannot start after position {after}: the journal ends at {head}")
     return await log.start_at(after)

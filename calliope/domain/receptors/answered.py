@@ -31,10 +31,11 @@ class AnsweredCommands:
         self._by_position: dict[int, list[str]] = {}
         self._loaded: set[str] = set()
 
-    async def load(self) -> None:
-        """Read what the last run has saved."""
+    async def load(self) -> set[str]:
+        """Read and return what the last run has saved."""
         snapshot = await self._snapshots.load_snapshot(self._snapshot_id, list[str])
         self._loaded = set(() if snapshot is None else snapshot.state)
+        return self._loaded
 
     def without_answered(self, commands: Sequence[ReceptorCommand]) -> list[ReceptorCommand]:
         """Return those commands of an event that no earlier run has delivered, and remember the others."""

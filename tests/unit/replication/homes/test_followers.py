@@ -7,17 +7,12 @@ import pytest
 
 from calliope import Journal, UntypedEvent
 from calliope.domain import EVERY_SITE, Every, HomeError, Once, Scheduler
-from tests.unit.replication.homes.box_office import FOLLOWERS, Sold, projection, sell
+from tests.unit.replication.homes.box_office import FOLLOWERS, Sold, projection, sell, settle
 from tests.unit.replication.nodes.operation.clusters import in_virtual_time
 
 each_follower = pytest.mark.parametrize("follower", FOLLOWERS)
 
 HOURLY = Every(timedelta(hours=1))
-
-
-async def settle() -> None:
-    """Let everything happen that is going to. The time is virtual."""
-    await anyio.sleep(25)
 
 
 @each_follower
@@ -49,9 +44,9 @@ async def test_a_follower_moves_only_with_take_over_which_ends_the_old_run(clust
             await settle()
             with pytest.raises(HomeError, match="another journal, of replica 'berlin'"):
                 await moved.run()
-            await follower(lisbon.journal, mails, home="berlin").take_over()  # it is ignored away from the home
+            await follower(lisbon.journal, mails, home="berlin").take_over(resume=False)  # ignored away from the home
             await settle()
-            await moved.take_over()
+            await moved.take_over(resume=False)
             await settle()
     assert mails == ["sale"]
     async with moved.running():
@@ -137,12 +132,12 @@ async def test_claims_stay_out_of_queries_across_streams(cluster):
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(sell, berlin, "sale")
         assert (await lisbon.journal.live_records(event_type=Sold).run_first()).stream_id == "sale"
-    await projection(berlin.journal, [], home="berlin").take_over()
+    await projection(berlin.journal, [], home="berlin").take_over(resume=False)
     await lisbon.sync()
     for query in (lisbon.journal.records, lisbon.journal.newest_records):
         for options in ({}, {"event_type": Sold}):
             assert [record.stream_id async for record in query(**options)] == ["sale"]
-    assert len(await lisbon.journal.records(event_type=UntypedEvent).run_collect()) == 3
+    assert len(await lisbon.journal.records(event_type=UntypedEvent).run_collect()) == 4  # with one mark
 
 
 @in_virtual_time

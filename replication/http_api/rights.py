@@ -22,8 +22,8 @@ class Rights:
     """What a caller of the HTTP API may do.
 
     Attributes:
-        level: "read"; "write": also change keys and append events; "manage": also remove members, change peers, and
-            use the buttons of the web page.
+        level: "read"; "write": also change keys and append events; "manage": also remove members, change peers,
+            take over followers, and use the buttons of the web page.
         prefix: the caller reaches only the keys and streams whose names begin with this text, and nothing that
             describes the whole node, such as metrics. Empty: no limit.
 

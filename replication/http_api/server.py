@@ -16,7 +16,7 @@ from replication.http_api import client_routes, stream_routes
 from replication.http_api.access import IS_BEYOND_LIMIT, ON_ASKED, add_headers, answering, counting, greeting, sending
 from replication.http_api.answers import RefusedRequestError, answer
 from replication.http_api.bodies import BODY_BYTES_MAX
-from replication.http_api.cluster import cluster_routes
+from replication.http_api.cluster import cluster_routes, home_routes
 from replication.http_api.feeds import FEEDS, Feeds
 from replication.http_api.guard import ticket_routes
 from replication.http_api.keys import document_routes, key_routes
@@ -102,7 +102,7 @@ def application(
     """
     app = guarded(token, on_asked, is_beyond_limit)
     app[NODE], app[OBSERVED], app[CONDITIONAL] = node, ObservedValues(), ConditionalChanges()
-    for module in (cluster_routes, key_routes, stream_routes, ticket_routes, client_routes):
+    for module in (cluster_routes, home_routes, key_routes, stream_routes, ticket_routes, client_routes):
         app.add_routes(module.routes)
     document_routes.add_documents(app)
     add_page(app, node.journal, page)

@@ -1,1 +1,1 @@
-"""What a node tells about itself over HTTP: members, health, metrics, OpenAPI. Start at `cluster_routes.py`."""
+"""What a node tells about itself over HTTP: members, homes, health, metrics, OpenAPI. Start at `cluster_routes.py`."""

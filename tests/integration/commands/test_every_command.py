@@ -39,6 +39,7 @@ USES = {
     "events": "{} party",
     "export": "{}",
     "forget": "17 --journal {} --keys keys.db",
+    "homes": "--journal {}",
     "import": "log.jsonl --journal {}",
     "jobs": "{}",
     "lag": "{}",
@@ -67,7 +68,15 @@ USES = {
 }
 """Arguments with which each command succeeds; {} is the journal."""
 
-SERVICES = {"node": "--journal {} --http 127.0.0.1:0", "ui": "{} --http 127.0.0.1:0", "hub serve": "", "status": ""}
+SERVICES = {
+    "node": "--journal {} --http 127.0.0.1:0",
+    "ui": "{} --http 127.0.0.1:0",
+    "hub serve": "",
+    "status": "",
+    "take-over": "projection:guests --resume --journal {}",
+    "wait-until-held": "",
+    "remove-member": "",
+}
 """Commands that run until a signal, or need one that does."""
 
 WITH_JOURNAL = {name: line for name, line in (USES | SERVICES).items() if "{}" in line}

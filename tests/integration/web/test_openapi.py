@@ -16,6 +16,7 @@ from replication import Node
 from replication.core.snapshots.progress import SnapshotProgress
 from replication.http_api.server import Tokens, serving
 from tests.helpers.nginx import nginx
+from tests.unit.replication.homes.box_office import projection
 from tests.unit.replication.http_api.http_nodes import two_apis
 from tests.unit.replication.http_api.responses import next_element
 
@@ -75,6 +76,10 @@ async def test_every_route_answers_as_the_document_says(monkeypatch):
         unchecked = {(method, path) for path, operations in document["paths"].items() for method in operations}
         for request in REQUESTS:
             await check(*request)
+        await projection(berlin.node.journal, [], home="berlin").catch_up()
+        await check("GET", "/homes", 200)
+        await check("GET", "/held?timeout=60", 200)
+        await check("POST", "/take-over", 200, {"follower": "projection:mails", "resume": True})
         await check("DELETE", "/members/{replica}", 200)
         monkeypatch.setattr(Node, "snapshot_progress", SnapshotProgress("keys", "lisbon", 100, "k", 50))
         for reason, status in (("", 200), ("it is catching up", 503)):

@@ -19,8 +19,8 @@ Claim = RecordedEvent[UntypedEvent]
 
 
 def home_stream(journal: Journal, stream_id: str) -> ReplicatedEventStream[UntypedEvent]:
-    """Return a handle on a stream of claims or marks. The journal must have had a node."""
-    replica_id = watch_of(journal).site.replica_id
+    """Return a handle on a stream of claims or marks."""
+    replica_id = watch_of(journal).site.replica_id or "reader"  # without a node, only tools read these streams
     return journal.replicated_event_stream(stream_id, UntypedEvent, replica_id=replica_id, follows="journal")
 
 

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from replication.commands.application import application
-from replication.commands.status import checked_url
+from replication.commands.node_api import checked_url
 
 NODE_FLAGS = ("--http", "--listen", "--peer", "--listen 127.0.0.1:0 --announce", "--proxy", "--http-origin")
 COMMANDS = (

@@ -136,13 +136,16 @@ async def test_an_embed_may_be_a_str(notes, caplog):
 
 
 @pytest.mark.parametrize("other", [("a😀x", 1), ("a😀b", 2)], ids=["text", "value"])
-async def test_only_another_template_with_the_same_id_gets_a_warning(notes, caplog, other):
-    for text, value in [("a😀b", 1), ("a😀b", 1), other]:
-        assert not caplog.text
+async def test_only_another_template_with_the_same_id_is_refused(notes, other):
+    async def take_template(text, value):
         template = Doc({"text": Text(text), "list": Array([0, dict.fromkeys("qwerty", value)])}, client_id=1)
         await take(notes, template.get_update())
         await take(notes, b"\0\1\1\1\0\2")
-    assert "its own client id" in caplog.text
+
+    for _ in range(2):
+        await take_template("a😀b", 1)
+    with pytest.raises(DocumentError, match="its own client id"):
+        await take_template(*other)
 
 
 def test_a_document_of_the_program_is_not_checked():
@@ -160,11 +163,11 @@ def template_with(name="text", key="title", bold=True, image="a.png", value="ab"
 
 
 @pytest.mark.parametrize("other", [{"name": "body"}, {"key": "head"}, {"bold": 2}, {"image": "b.png"}, {"value": "ba"}])
-async def test_any_difference_of_two_templates_with_one_id_gets_a_warning(notes, caplog, other):
-    for differences in [{}, {}, other]:
-        assert not caplog.text
-        await take(notes, template_with(**differences))
-    assert "its own client id" in caplog.text
+async def test_any_difference_of_two_templates_with_one_id_is_refused(notes, other):
+    for _ in range(2):
+        await take(notes, template_with())
+    with pytest.raises(DocumentError, match="its own client id"):
+        await take(notes, template_with(**other))
 
 
 async def test_keys_that_have_two_orders_are_read(notes, caplog):
@@ -315,7 +318,7 @@ async def test_a_change_to_a_removed_type_of_a_copy_reaches_no_other_type(notes)
         assert b"abc" not in update
 
 
-async def test_an_assignment_to_a_root_that_replaces_nothing_is_reported(notes, caplog):
+async def test_an_assignment_to_a_root_that_replaces_nothing_is_refused(notes, caplog):
     async with notes.edit("plan") as doc:
         doc["text"] = Text("a")
         doc["text"] += "b"
@@ -326,9 +329,14 @@ async def test_an_assignment_to_a_root_that_replaces_nothing_is_reported(notes, 
     with pytest.raises(DocumentError, match="already in a document"):
         async with notes.edit("plan") as doc:
             doc["text"] = Doc({"text": Text("xy")})["text"]
+    with pytest.raises(DocumentError, match="keep the old content"):
+        async with notes.edit("plan") as doc:
+            doc["text"] = Text("c")
+    assert await text_of(notes) == "ab"
     async with notes.edit("plan") as doc:
+        doc.get("text", type=Text).clear()
         doc["text"] = Text("c")
-    assert "keeps the old content" in caplog.text
+    assert await text_of(notes) == "c"
 
 
 async def test_an_observer_reads_types_while_others_are_removed(notes):
@@ -365,14 +373,19 @@ ROOTS = {
 
 @pytest.mark.parametrize("opened", [Text, Array, Map, XmlFragment])
 @pytest.mark.parametrize("content", ROOTS)
-async def test_a_root_that_is_opened_as_another_type_gets_one_warning(notes, caplog, content, opened):
+async def test_a_root_that_is_opened_as_another_type_is_refused_or_gets_one_warning(notes, caplog, content, opened):
     key, (kind, fill) = uuid4().hex, ROOTS[content]
     async with notes.edit("plan") as doc:
         fill(doc.get(key, type=kind))
-    async with notes.edit("plan") as doc:
-        doc.get(key, type=opened)
-        assert type(doc[key]) is opened
-    assert len(caplog.messages) == (opened is not kind)
+    if opened is not kind and content in ("text", "numbers", "words", "page"):  # only one type can have these
+        with pytest.raises(DocumentError, match=f"type={kind.__name__}"):
+            async with notes.edit("plan") as doc:
+                doc.get(key, type=opened)
+    else:
+        async with notes.edit("plan") as doc:
+            doc.get(key, type=opened)
+            assert type(doc[key]) is opened
+        assert len(caplog.messages) == (opened is not kind)
     (await notes.read("plan")).get(key, type=opened)
     assert [f"type={kind.__name__})" in message for message in caplog.messages] == [True] * (opened is not kind)
 

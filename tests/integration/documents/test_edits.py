@@ -76,12 +76,13 @@ async def test_edits_share_a_client_unless_they_overlap(anywhere):
         doc.get_update()
 
 
-async def test_only_a_subdocument_with_content_gets_a_warning(notes, caplog):
-    for page in (Doc(), Doc({"text": Text("lost")})):
-        assert not caplog.text
+async def test_only_a_subdocument_with_content_is_refused(notes):
+    async with notes.edit("plan") as doc:
+        doc.get("pages", type=Map)["first"] = Doc()
+    with pytest.raises(DocumentError, match="subdocument cannot be stored"):
         async with notes.edit("plan") as doc:
-            doc.get("pages", type=Map)["first"] = page
-    assert "subdocument is not stored" in caplog.text
+            doc.get("pages", type=Map)["second"] = Doc({"text": Text("lost")})
+    assert [*(await notes.read("plan")).get("pages", type=Map).keys()] == ["first"]
 
 
 @pytest.mark.parametrize(

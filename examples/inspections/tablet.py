@@ -18,7 +18,7 @@ class Tablet:
 
     async def lines(self) -> list[str]:
         """Return the list of inspections. One is synced when the hub has its changes and its photos."""
-        found = await self.inspections.find(order_by="due", limit=50)
+        found = await self.inspections.find(order_by="due", limit=50, skip_unreadable=True)
         unsynced = await self.inspections.unsynced()
         return [
             f"{each.site}: {each.status}" + (" (not yet synced)" if key in unsynced else "")

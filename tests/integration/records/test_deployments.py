@@ -117,15 +117,15 @@ async def test_a_page_is_full_although_a_validator_refuses_old_records(nodes, tm
         await bookings.insert_many({str(day): Booking(day) for day in range(10, 40)})
         assert len(await bookings.find()) == 30
         today = 20
-        assert [*await bookings.find(limit=2, offset=1)] == ["21", "22"]
+        assert [*await bookings.find(limit=2, offset=1, skip_unreadable=True)] == ["21", "22"]
         assert len(await bookings.unreadable()) == 10
         today = 30
-        async with aclosing(aiter(bookings.watch(limit=2))) as pages:
+        async with aclosing(aiter(bookings.watch(limit=2, skip_unreadable=True))) as pages:
             assert [*await anext(pages)] == ["30", "31"]
             await bookings.delete("31")
             assert [*await anext(pages)] == ["30", "32"]
         today = 39
-        assert [*await bookings.find(limit=2)] == ["39"]
+        assert [*await bookings.find(limit=2, skip_unreadable=True)] == ["39"]
 
     if where == "node":
         async with alone(tmp_path, Booking) as device:

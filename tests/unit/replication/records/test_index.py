@@ -191,13 +191,14 @@ async def test_a_changed_default_or_validator_rebuilds_the_table(tmp_path):
 
     async with alone(tmp_path, First) as (_, _, things):
         await things.insert(First("a"))
-    for kind, rows in [
-        (version(1, lambda self: None), [(1,)]),
-        (version(2, lambda self: None), [(2,)]),
-        (version(2, lambda self: int(self.name)), []),
+    for kind, rows, unreadable in [
+        (version(1, lambda self: None), [(1,)], 0),
+        (version(2, lambda self: None), [(2,)], 0),
+        (version(2, lambda self: int(self.name)), [(2,)], 1),
     ]:
-        async with alone(tmp_path, kind) as (_, records, _):
+        async with alone(tmp_path, kind) as (_, records, things):
             assert await records.sql("SELECT level FROM things") == rows
+            assert len(await things.unreadable()) == unreadable
 
 
 @pytest.mark.slow

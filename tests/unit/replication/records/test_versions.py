@@ -147,7 +147,7 @@ async def test_an_added_field_needs_a_default_on_which_replicas_agree(tmp_path, 
         await (await records.collection("nested", holders[0])).insert(holders[0](OldPart("a")))
     async with alone(tmp_path, added) as (_, records, things):
         for each in (things, await records.collection("nested", holders[1])):
-            assert len(await each.find()) == is_readable
+            assert len(await each.find(skip_unreadable=True)) == is_readable
             assert all("default_factory" in reason for reason in (await each.unreadable()).values())
             assert len(await each.unreadable()) == (not is_readable)
 
@@ -186,7 +186,7 @@ async def test_a_validator_that_reorders_a_list_misplaces_no_edit(tmp_path):
 async def test_a_bad_record_is_listed_until_it_is_replaced(device, name, crdt, change):
     good, bad = await device.things.insert([Inspection("Mill"), Inspection("Dam")])
     await device.node.replicator.update(key_of(bad), ORMap, lambda value: value.update(name, crdt, change))
-    assert list(await device.things.find()) == [good]
+    assert list(await device.things.find(skip_unreadable=True)) == [good]
     with pytest.raises(UnreadableRecordError) as raised:
         await device.things.get(bad)
     assert await device.things.unreadable() == {bad: raised.value.reason}
@@ -208,7 +208,7 @@ async def test_a_bad_record_is_listed_until_it_is_replaced(device, name, crdt, c
 )
 async def test_any_other_key_under_the_prefix_is_listed_until_it_is_deleted(device, record_id, crdt, change):
     await device.node.replicator.update(key_of(record_id), crdt, change)
-    assert await device.things.find() == {}
+    assert await device.things.find(skip_unreadable=True) == {}
     assert list(await device.things.unreadable()) == [record_id]
     await device.things.delete(record_id)
     assert await device.things.unreadable() == {}
@@ -230,8 +230,10 @@ async def test_a_validator_that_turns_strict_makes_its_record_unreadable(tmp_pat
         first, second = await things.insert([Checked("a"), Checked("b")])
         assert list(await things.find(order_by="name", limit=1)) == [first]
         refused.add("a")
-        assert list(await things.find()) == [second]
-        assert list(await things.find(order_by="name", limit=1)) == [second]
+        assert list(await things.find(order_by="name", limit=1, skip_unreadable=True)) == [second]
+        with pytest.raises(UnreadableRecordError):
+            await things.find()
+        assert list(await things.find(skip_unreadable=True)) == [second]
         assert list(await things.unreadable()) == [first]
 
 
@@ -241,8 +243,8 @@ async def test_unreadable_records_are_logged_once_after_each_start(tmp_path, cap
         await things.insert([OldPart("a"), OldPart("b")])
     for count in (1, 2):
         async with alone(tmp_path) as (_, _, things):
-            assert await things.find() == await things.find() == {}
-        assert caplog.text.count("queries of things leave out") == count
+            assert await things.find(skip_unreadable=True) == await things.find(skip_unreadable=True) == {}
+        assert caplog.text.count("things has records that do not fit") == count
 
 
 async def test_an_enum_that_auto_has_numbered_is_read_but_not_written(tmp_path):

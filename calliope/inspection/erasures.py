@@ -25,6 +25,7 @@ from calliope.inspection.foreign_views import give_up_foreign_view
 from calliope.journal import Journal
 from calliope.personal.forgetting import Erasure, Erasures, KeysDestroyed, erasure_of
 from calliope.personal.payloads import NO_KEYS
+from calliope.retention.rebuilt_views import note_view
 from calliope.shared_keys.forgotten import Forgotten
 
 _STILL_WAITING = (
@@ -101,6 +102,7 @@ async def give_up_view(journal: Journal, name: str) -> None:
     for partition in divisions.names("projection", name):
         await save_erasure_report(journal, partition, ErasureReport(0, has_personal_data=False))
     await delete_view_reports(journal, lambda each: each.name == name)
+    await note_view(journal.snapshots, name, None)
 
 
 async def personal_views(journal: Journal) -> dict[str, ErasureReport]:

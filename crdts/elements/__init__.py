@@ -2,7 +2,8 @@
 
 Start reading at `forms.py`, which decides which values are the same element. `typed.py` encodes dates, dataclasses and
 similar values, and `classes.py` knows the classes of the application. `numbering.py` and `noted.py` keep the members
-of enums and the types of numbers. `equal.py` and `collecting.py` have what makes sets, maps and lists
+of enums and the types of numbers, and `marks.py` finds the marks of fields.
+`equal.py` and `collecting.py` have what makes sets, maps and lists
 behave like those of Python. `copies.py` and `results.py` find changes that an update would not store; `thawed.py` makes
 that cheap for whole maps. `atoms.py` checks single numbers, texts and bytes.
 """

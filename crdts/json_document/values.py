@@ -17,6 +17,7 @@ from crdts.causality.wire import VALUES_DEEP_MAX, encode
 from crdts.elements import INT_MAX, INT_MIN, freeze, thaw
 from crdts.elements.atoms import text_key
 from crdts.elements.classes import NAMES
+from crdts.elements.marks import refuse_personal
 from crdts.json_document.cells import MISSING
 from crdts.support.shortening import shortened
 
@@ -98,6 +99,8 @@ def _plain(value: Any, known: Any, depth: int) -> Any:
         raise _UnstorableError(ValueError(f"it is nested over {VALUES_DEEP_MAX} deep, or contains itself"))
     if isinstance(value, dict):
         return _plain_dict(value, known if type(known) is dict else {}, depth + 1)
+    if kind is not list and kind is not tuple:  # a named tuple
+        _stored(refuse_personal, kind)
     return _plain_list([*value], known if type(known) is list else [], depth + 1)
 
 

@@ -96,6 +96,16 @@ class Parcel(pydantic.BaseModel):
 
 
 class TestRenamedField:
+    async def test_a_key_that_a_model_keeps_is_none(self):
+        def model(name, **fields):
+            return pydantic.create_model(name, __config__=pydantic.ConfigDict(extra="allow"), **fields)
+
+        old, new = model("Hook", payment=(str, ...)), model("Hook", payment=(str, ...), note=(str, ""))
+        (read,) = await read_as(new, old(payment="p1", campaign="spring"))
+        assert (read.campaign, read.note) == ("spring", "")
+        stored = model("Sent", hooks=(list[old], ...))(hooks=[old(payment="p1", campaign="spring")])
+        assert (await read_as(model("Sent", hooks=(list[new], ...)), stored))[0].hooks == [read]
+
     async def test_it_is_refused_in_a_model_that_is_defined_later(self):
         with pytest.raises(EventDecodingError, match="'mass' where Parcel has 'weight'"):
             await read_as(Packed, UntypedEvent("Packed", {"parcel": {"mass": 3}}))

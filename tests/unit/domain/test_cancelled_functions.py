@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import anyio
@@ -322,3 +323,75 @@ async def test_an_attempt_that_timeout_seconds_has_cancelled_has_timed_out(react
         [failed] = await world.recorded(JobFailed)
     assert failed.error.startswith("TimeoutError")
     assert released == [21]
+
+
+@pytest.fixture
+async def file_journal(tmp_path: Path) -> AsyncIterator[Journal]:
+    """A journal that stores the write of a caller that is already cancelled."""
+    async with Journal.open(tmp_path / "sales.db") as journal:
+        await journal.event_stream("sales", Sold).persist([Sold(1), Sold(2)])
+        yield journal
+
+
+async def wait() -> None:
+    await anyio.Event().wait()
+
+
+async def wait_in_a_task_group() -> None:
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(wait)
+
+
+async def wait_with_a_timeout() -> None:
+    with anyio.fail_after(600):
+        await wait()
+
+
+async def clean_up_behind_a_shield() -> None:
+    with anyio.move_on_after(0.001, shield=True):
+        await wait()
+
+
+@pytest.mark.event_loops("trio")
+@pytest.mark.parametrize("reaction", [absorb, fail, clean_up_behind_a_shield])
+@pytest.mark.parametrize("work", [wait, wait_in_a_task_group, wait_with_a_timeout])
+@pytest.mark.parametrize("make", WORKERS)
+async def test_a_call_that_absorbs_its_cancellation_on_trio_is_not_done(
+    file_journal: Journal, make: Any, work: Any, reaction: Any
+) -> None:
+    client = Client(absorb)
+
+    async def call(*arguments: object, **named: object) -> None:
+        client.calls += 1
+        if client.calls == 1:
+            client.is_called.set()
+            with suppress(BaseException):
+                await work()
+            await reaction()
+
+    worker = await make(file_journal, call)
+    await leave_block(worker, client)
+    if make is scheduler:
+        job = await worker.job("export")
+        assert (job.succeeded, job.failed) == (0, 0)
+    else:
+        async with worker.running():
+            await until(lambda: client.calls == 3)
+
+
+@pytest.mark.event_loops("trio")
+async def test_the_own_cancellations_of_a_handler_do_not_repeat_it_on_trio(journal: Journal) -> None:
+    client = Client(absorb)
+
+    async def send(record: Any, view: None) -> None:
+        with anyio.move_on_after(0.001):
+            await wait()
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(wait)
+            tasks.cancel_scope.cancel()
+        client.is_called.set()
+        with anyio.CancelScope(shield=True):  # as in a thread: the stop's cancellation does not arrive
+            await anyio.sleep(0.1)
+
+    await leave_block(await projection(journal, send), client)
+    assert await JournalOffsets(journal).load_offset("search") == 1

@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 import anyio
 
+from crdts import GCounter
+from replication import Node
 from replication.records import File, Records
 from tests.simulation.regions import (
     EVENT_BYTES,
@@ -51,7 +53,11 @@ async def crossings(count: int, regions: Regions, *, reads: bool = False) -> flo
     return (regions.crossed_bytes - before) / (240 * EVENT_BYTES)
 
 
-async def slowest_majority(regions: Regions) -> float:
+async def increment(node: Node, key: str, _value: object, **options) -> None:
+    await node.replicator.update(key, GCounter, GCounter.increment, **options)
+
+
+async def slowest_majority(update: Callable[..., Awaitable[object]], regions: Regions) -> float:
     first, *others = await regions.mesh(6)
     times = []
     async with anyio.create_task_group() as tasks:
@@ -59,7 +65,7 @@ async def slowest_majority(regions: Regions) -> float:
             tasks.start_soon(regions.write, node, 1_000, 0.1)
         for number in range(25):
             await anyio.sleep(regions.noise.uniform(0, 0.1))
-            times.append(await round_trips(assign(first, "k", number, replicas="majority")))
+            times.append(await round_trips(update(first, "k", number, replicas="majority")))
         tasks.cancel_scope.cancel()
     return max(times)
 
@@ -146,7 +152,8 @@ ROWS = {
     "crossings of a write: 12 nodes": Row(partial(crossings, 12), 8, 10),
     "crossings of a write: 6 nodes that read at a majority": Row(partial(crossings, 6, reads=True), 4, 4.8),
     "copies of a backlog: a newcomer with four peers": Row(copies_of_a_backlog, 1, 1.2),
-    "round trips: the slowest majority update": Row(slowest_majority, 1, 1.1),
+    "round trips: the slowest majority increment": Row(partial(slowest_majority, increment), 1, 1.1),
+    "round trips: the slowest majority update that fetches": Row(partial(slowest_majority, assign), 2, 2.2),
     "round trips: the first update beside a stalled link": Row(partial(beside_a_stall, slice(1)), 1, 4),
     "round trips: later updates beside a stalled link": Row(partial(beside_a_stall, slice(1, None)), 1, 1.1),
     "round trips: an update beside a thin link": Row(beside_a_thin_link, transfer_limit(5e6) - 1, 20),

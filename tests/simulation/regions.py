@@ -62,7 +62,7 @@ class Regions:
         self.rates: dict[tuple[str, str], float] = {}
         self.stalled_until: dict[tuple[str, str], float] = defaultdict(float)
         self.noise = Random(1)
-        self._network, self._stack = network, stack
+        self.network, self._stack = network, stack
         self._busy_until: Counter[tuple[str, str]] = Counter()
 
     def arrival(self, sender: str, receiver: str, byte_count: int) -> float:
@@ -81,7 +81,7 @@ class Regions:
         async def opened() -> MemoryStore:
             return store
 
-        options |= {"replica_id": name, "transport": self._network.transport(name, address=name), "peers": peers}
+        options |= {"replica_id": name, "transport": self.network.transport(name, address=name), "peers": peers}
         return Node.open("memory://", **options) if store is None else Node(Journal(opened), **options)
 
     async def node(self, name: str, *peers: str, **options) -> Node:

@@ -38,11 +38,14 @@ class Workload(NamedTuple):
 
 WORKLOADS = (
     Workload("majority get, 128 callers", "get", MANY_KEYS, CROWD),
-    Workload("majority update, one key, 128 callers", "update", 1, CROWD),
-    Workload("majority update, many keys, 128 callers", "update", MANY_KEYS, CROWD),
+    Workload("majority increment, one key, 128 callers", "update", 1, CROWD),
+    Workload("majority increment, many keys, 128 callers", "update", MANY_KEYS, CROWD),
+    Workload("majority update that reads, one key, 128 callers", "reading_update", 1, CROWD),
+    Workload("majority update that reads, many keys, 128 callers", "reading_update", MANY_KEYS, CROWD),
     Workload("event until held, 128 callers", "event", CROWD, CROWD),
     Workload("majority get, one caller", "get", 1, 1),
-    Workload("majority update, one caller", "update", 1, 1),
+    Workload("majority increment, one caller", "update", 1, 1),
+    Workload("majority update that reads, one caller", "reading_update", 1, 1),
     Workload("event until held, one caller", "event", 1, 1),
 )
 

@@ -28,7 +28,10 @@ async def eventually(attempt: Callable[[], Awaitable[Any]]) -> Any:
 
 
 class Callers:
-    """A subclass has `value(key)`, and those of `update(key)`, `get(key)` and `event(stream)` that its system offers.
+    """A subclass has `value(key)`, and those of the operations that its system offers.
+
+    These are `get(key)`, `event(stream)`, `update(key)`, which adds 1, and `reading_update(key)`, which adds 1 by the
+    caller's own code, on a value with all earlier updates.
 
     Attributes:
         exits: closes the connections when the process ends.
@@ -58,7 +61,7 @@ class Callers:
                 await call(keys[(caller if operation == "event" else done) % len(keys)])
 
         call, done = getattr(self, operation), 0
-        is_checked = operation == "update" and len(keys) == 1
+        is_checked = operation.endswith("update") and len(keys) == 1
         before = await self.value(keys[0]) if is_checked else 0
         began = time.perf_counter()
         await asyncio.gather(*map(work, range(caller_count)))
@@ -80,6 +83,8 @@ class SwappingCallers(Callers):
         async with self._turns[key]:
             value, revision = self.known.get(key, (0, 0))
             self.known[key] = value + 1, await self.swap(key, value + 1, revision)
+
+    reading_update = update  # the swap fails unless the caller has seen all earlier updates
 
     def value(self, key: str) -> Awaitable[int]:
         return self.get(key)

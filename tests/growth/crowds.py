@@ -165,6 +165,9 @@ async def quorum_crowd(bench, size):
     await counting(node, replicas=3, timeout=LONG)(0)
     majority = {"replicas": "majority", "timeout": LONG}
 
+    def fetch_and_update(_number):
+        return node.replicator.update("busy", GCounter, lambda counter: counter.increment(2), **majority)
+
     async def persist_until_held(number):
         await node.journal.replicated_event_stream(f"s{number}", Added, replica_id="b", follows="observed").persist(
             Added(1)
@@ -173,5 +176,6 @@ async def quorum_crowd(bench, size):
 
     await bench.crowd("update, one key", counting(node, **majority), size)
     await bench.crowd("update, many keys", counting(node, "k{}", **majority), size)
+    await bench.crowd("update that fetches, one key", fetch_and_update, size)
     await bench.crowd("get", lambda number: node.replicator.get(f"k{number}", GCounter, **majority), size)
     await bench.crowd("persist and wait_until_held", persist_until_held, size)

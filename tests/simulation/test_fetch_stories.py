@@ -5,7 +5,7 @@ from collections import Counter
 import anyio
 import pytest
 
-from replication.keys.writes.fetching import Fetching
+from replication.keys.writes.fetching import Fetch, Fetching
 from tests.helpers.scale import scaled
 from tests.simulation.fetch_stories import FetchStory, tell
 
@@ -45,7 +45,7 @@ def is_found(*promises: str) -> bool:
 @pytest.mark.slow
 def test_the_stories_fail_without_the_fetch(monkeypatch):
     async def fetch_nothing(_self, _timeout):
-        return None
+        return Fetch(anyio.current_time(), anyio.current_time())
 
     monkeypatch.setattr(Fetching, "fetch", fetch_nothing)
     assert is_found(MISSED, "a deletion has left an earlier update")
@@ -57,13 +57,13 @@ def test_the_stories_fail_if_a_write_joins_a_fetch_that_is_under_way(monkeypatch
 
     async def join_or_fetch(self, timeout):
         if self in under_way:
-            ended, errors = under_way[self]
+            ended, fetches = under_way[self]
             await ended.wait()
-            return errors[0] if errors else await fetch(self, timeout)
-        ended, errors = under_way[self] = anyio.Event(), []
+            return fetches[0] if fetches else await fetch(self, timeout)
+        ended, fetches = under_way[self] = anyio.Event(), []
         try:
-            errors.append(await fetch(self, timeout))
-            return errors[0]
+            fetches.append(await fetch(self, timeout))
+            return fetches[0]
         finally:
             del under_way[self]
             ended.set()

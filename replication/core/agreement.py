@@ -1,11 +1,9 @@
 """What the replicator needs from the cluster: a way to wait until several replicas hold an entry."""
 
-from typing import Literal, Protocol
+from typing import Protocol
 
+from calliope.streams.holding import Replicas as Replicas
 from crdts import VersionVector
-
-Replicas = int | Literal["majority", "all"]
-"""The number of replicas, this one included."""
 
 
 class Agreement(Protocol):

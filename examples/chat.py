@@ -54,7 +54,7 @@ async def chat(arguments: argparse.Namespace) -> None:
     places = {"listen": arguments.listen, "peers": arguments.peer, "discover": arguments.discover}
     async with Node.open(path, replica_id=arguments.name, cluster="chat", **places) as node:
         print(f"{arguments.name} listens at {node.address}", file=sys.stderr, flush=True)
-        chat = node.journal.replicated_event_stream("conversation", Said, replica_id=arguments.name, follows="observed")
+        chat = node.journal.replicated_event_stream("conversation", Said, follows="observed")
         async with chat.live_records().running(Sink.for_each(show)):  # these lines count as seen
             await Source.from_async(typed()).filter(bool).map(Said).run_for_each(chat.persist)
         print("\nThe conversation:")

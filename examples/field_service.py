@@ -68,7 +68,7 @@ class Tablet:
     async def report(self, site: str, minutes: int) -> None:
         """Note a visit, without a network."""
         async with self.open() as node:
-            visits = node.journal.replicated_event_stream("visits", Visited, replica_id=self.name, follows="journal")
+            visits = node.journal.replicated_event_stream("visits", Visited, follows="journal")
             await visits.persist(Visited(self.name, site, minutes))
 
     async def synchronize(self, address: str, seconds: float = PATIENCE_SECONDS) -> list[str]:
@@ -76,9 +76,7 @@ class Tablet:
         async with self.open(address) as node:
             await node.wait_until_held(2, seconds)
             await node.replicator.find("any key", replicas=2, timeout=seconds)  # fetches all that the hub has
-            visits = node.journal.replicated_event_stream(
-                "visits", Visited | UnknownEvent, replica_id=self.name, follows="journal"
-            )
+            visits = node.journal.replicated_event_stream("visits", Visited | UnknownEvent, follows="journal")
             return sorted(
                 [visit.site if isinstance(visit, Visited) else "(update the app)" async for visit in visits.query()]
             )

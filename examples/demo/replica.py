@@ -156,9 +156,7 @@ class Replica:
     def _stream(self, stream: str) -> ReplicatedEventStream[UntypedEvent]:
         """Return the handle on a stream. Each stream has one, because a handle remembers what it has observed."""
         if stream not in self._streams:
-            self._streams[stream] = self._node.journal.replicated_event_stream(
-                stream, UntypedEvent, replica_id=self._node.replica_id, follows="observed"
-            )
+            self._streams[stream] = self._node.journal.replicated_event_stream(stream, UntypedEvent, follows="observed")
         return self._streams[stream]
 
     async def _replay_one(self, stream: str, events: list[Json]) -> None:

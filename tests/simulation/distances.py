@@ -71,24 +71,24 @@ async def slowest_majority(update: Callable[..., Awaitable[object]], regions: Re
 
 
 async def beside_a_stall(updates: slice, regions: Regions) -> float:
-    """Time updates at "all" that depend on the writes of a node whose link to the third one stalls."""
+    """Time increments at "all" that depend on the writes of a node whose link to the third one stalls."""
     earlier, later, receiver = await regions.mesh(3)
     regions.stalled_until[earlier.replica_id, receiver.replica_id] = anyio.current_time() + 12
     times = []
     for number in range(4):
         await later.replicator.wait_until_version(await assign(earlier, "question", number))
-        times.append(await round_trips(assign(later, "answer", number, replicas="all")))
+        times.append(await round_trips(increment(later, "answer", number, replicas="all")))
         assert await value_of(receiver, "question") == number
     return max(times[updates])
 
 
 async def beside_a_thin_link(regions: Regions) -> float:
-    """Time an update at "all" that depends on 5 MB, whose writer reaches the third node at 1 Mbit/s."""
+    """Time an increment at "all" that depends on 5 MB, whose writer reaches the third node at 1 Mbit/s."""
     europe, america, asia = await regions.mesh(3)
     regions.rates[asia.replica_id, america.replica_id] = 125_000
     await regions.write(asia, 250, 0, size=20_000)
     await europe.replicator.wait_until_version(await assign(asia, "last", 1))
-    return await round_trips(assign(europe, "answer", 1, replicas="all", timeout=100))
+    return await round_trips(increment(europe, "answer", 1, replicas="all", timeout=100))
 
 
 async def copies_of_a_backlog(regions: Regions) -> float:
@@ -153,7 +153,7 @@ ROWS = {
     "crossings of a write: 6 nodes that read at a majority": Row(partial(crossings, 6, reads=True), 4, 4.8),
     "copies of a backlog: a newcomer with four peers": Row(copies_of_a_backlog, 1, 1.2),
     "round trips: the slowest majority increment": Row(partial(slowest_majority, increment), 1, 1.1),
-    "round trips: the slowest majority update that fetches": Row(partial(slowest_majority, assign), 2, 2.2),
+    "round trips: the slowest majority update that fetches": Row(partial(slowest_majority, assign), 2, 2.1),
     "round trips: the first update beside a stalled link": Row(partial(beside_a_stall, slice(1)), 1, 4),
     "round trips: later updates beside a stalled link": Row(partial(beside_a_stall, slice(1, None)), 1, 1.1),
     "round trips: an update beside a thin link": Row(beside_a_thin_link, transfer_limit(5e6) - 1, 20),

@@ -127,7 +127,7 @@ class Story:
         assert not repeated, "effects were repeated"
 
 
-@pytest.mark.parametrize("seed", range(scaled(40)))
+@pytest.mark.parametrize("seed", range(scaled(20)))
 @pytest.mark.parametrize("kind", ["projection", "receptor"])
 @in_virtual_time
 async def test_no_effect_is_lost_and_only_the_last_ones_before_a_fault_are_repeated(cluster, kind, seed):

@@ -12,7 +12,7 @@ older one. A replica that does not accept a greeting answers with ["refused", re
 Both proofs cover both greetings as they were sent: versions, clusters, ids, addresses and challenges. A replayed proof
 fails because the challenge is new, and a reflected proof fails because its label is that of the other role. The secret
 and both greetings also give two session keys, one for each direction. `replication.transports.seal` encrypts every
-later frame with them, if both greetings offer that. An attacker who removes the offer makes the proofs fail.
+later frame with them.
 
 While a secret is replaced, a replica has two. The dialler then sends a proof for each, in one message. The listener
 answers with the first of its own secrets that fits. So one common secret is enough.
@@ -33,7 +33,7 @@ from calliope.limits import checked_text
 from calliope.stores.versioned import checked_replica_id
 from replication.addresses import ADDRESS_BYTES_MAX
 from replication.errors import MalformedMessageError, PeerRefusedError
-from replication.transports.protocol import Secret
+from replication.transports.protocol import TOO_OLD, Secret
 
 HANDSHAKE_VERSION = 3
 """The protocol version that introduced this handshake. Later versions keep it, and agree in the engine's greeting."""
@@ -72,7 +72,7 @@ class Greeting(msgspec.Struct, array_like=True, frozen=True):
         instance: random bytes for each start of a process. They distinguish this replica itself from another with its
             id.
         challenge: random bytes for each connection.
-        encrypts: whether it encrypts frames, if the peer offers that too.
+        encrypts: always set. Releases before 0.13.0 lack it, because they cannot encrypt frames.
     """
 
     magic: str
@@ -87,11 +87,10 @@ class Greeting(msgspec.Struct, array_like=True, frozen=True):
 
 
 class SessionKeys(NamedTuple):
-    """The keys of one connection, and whether both ends encrypt with them."""
+    """The keys of one connection."""
 
     sending: bytes
     receiving: bytes
-    encrypt: bool
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
@@ -217,7 +216,7 @@ class Handshake:
             return None
         dialler, listener = (self._hmac(self.secret, f"session {role}") for role in ("dialler", "listener"))
         sending, receiving = (dialler, listener) if self._role == "dialler" else (listener, dialler)
-        return SessionKeys(sending, receiving, encrypt=self.peer.encrypts)
+        return SessionKeys(sending, receiving)
 
     def _greeted(self, data: bytes) -> bytes | None:
         greeting = greeting_in(data)
@@ -253,6 +252,9 @@ class Handshake:
             raise PeerRefusedError(theirs.address, f"two replicas have the id {ours.replica_id!r}")
         if theirs.proves is not bool(ours.valid_secrets):
             raise PeerRefusedError(theirs.address, "only one of the two has a secret")
+        # Without a secret, an old listener has ended its handshake and would read no refusal. The engine refuses it.
+        if not theirs.encrypts and (theirs.proves or self._role == "listener"):
+            raise PeerRefusedError(theirs.address, TOO_OLD)
         if hmac.compare_digest(theirs.challenge, self._challenge):
             raise PeerRefusedError(theirs.address, "a challenge was sent back as it came")
 

@@ -49,11 +49,6 @@ class Members(Protocol):
         """Whether a member is known to hold entries that this journal lacks."""
         ...
 
-    @property
-    def are_all_upgraded(self) -> bool:
-        """Whether all members are known to run release 0.13.0 or later."""
-        ...
-
 
 class NewestTimes:
     """Catches up with the replicas that may have set other times.
@@ -97,11 +92,6 @@ class NewestTimes:
     def is_alone(self) -> bool:
         """Whether this replica is the only member, as far as it knows."""
         return self._cluster is None or self._cluster.member_count == 1
-
-    @property
-    def are_all_upgraded(self) -> bool:
-        """Whether all members are known to run release 0.13.0 or later."""
-        return self._members is not None and self._members.are_all_upgraded
 
     @property
     def is_hub(self) -> bool:

@@ -229,6 +229,9 @@ class NodeCommands:
     async def expire(self, key: str, seconds: float | None) -> None:
         await self._keys.expire(key, None if seconds is None else timedelta(seconds=seconds))
 
+    async def expires(self, key: str) -> bool:
+        return await self._keys.expiry(key) is not None
+
     async def forget(self, person: str) -> None:
         await self._node.journal.forget(person)
 

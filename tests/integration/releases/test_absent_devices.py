@@ -72,3 +72,25 @@ def test_an_old_hub_confirms_that_a_key_has_expired(old, new, site):
     eventually(has_expired)
     device.do("update", "cart", "ORSet", "add", "tea")
     assert device.do("get", "cart", "ORSet") == ["tea"]
+
+
+def test_an_old_device_learns_from_a_new_hub_that_an_absent_one_is_upgraded(old, new, site):
+    """Otherwise its deletion would cancel the time of a value that outlives the deletion."""
+    hub = site.hub().start(new)
+    hub.do("add_space")
+    van = site.device("van", hub).start(new)
+    van.do("update", "cart", "ORSet", "add", "milk")
+    van.do("expire", "cart", 3600)
+    van.do("wait_until_held", 2)
+    van.go_offline(new)
+    van.do("update", "cart", "ORSet", "add", "tea")
+    van.do("expire", "cart", 3600)
+    till = site.device("till", hub).start(old)
+    for item in ("one", "two", "three"):  # each round trip carries the greetings that have become due
+        till.do("update", "notes", "ORSet", "add", item, replicas=2)
+    assert till.do("get", "cart", "ORSet", replicas=2) == ["milk"]
+    till.do("delete", "cart")
+    till.do("wait_until_held", 2)
+    van.restart(new)
+    assert van.do("get", "cart", "ORSet", replicas=2) == ["tea"]
+    assert van.do("expires", "cart")

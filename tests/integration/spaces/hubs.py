@@ -48,5 +48,5 @@ def files_in(hub: Hub) -> set[str]:
     return {
         file.name
         for file in hub.registry.folder.path.rglob("*")
-        if not file.name.startswith(("registry.db", "last-change", "details.lock"))
+        if not file.name.startswith(("registry.db", "last-change"))
     }

@@ -2,8 +2,7 @@ import msgspec
 import pytest
 
 from replication.errors import MalformedMessageError, PeerRefusedError
-from replication.transports import handshake
-from replication.transports.handshake import GREETING_BYTES_MAX, Greeting, Handshake, Identity, identity
+from replication.transports.handshake import GREETING_BYTES_MAX, Handshake, Identity, identity
 from replication.transports.seal import MAC_BYTES, Seal, seals_after
 
 SECRET = "Schlüssel, 鍵"
@@ -219,12 +218,6 @@ def test_an_invalid_identity_is_rejected(arguments, error):
         identity(*arguments)
 
 
-@pytest.fixture(params=["encrypted", "only authenticated"])
-def each_kind_of_seal(request, monkeypatch):
-    if request.param == "only authenticated":  # both greetings lack the offer
-        monkeypatch.setattr(handshake, "Greeting", lambda *fields, encrypts: Greeting(*fields))
-
-
 def sealed(count: int) -> tuple[list[bytes], Seal]:
     dialler, listener = sides()
     shaken(dialler, listener)
@@ -233,14 +226,12 @@ def sealed(count: int) -> tuple[list[bytes], Seal]:
     return [sealing.close(b"frame %d" % number) for number in range(count)], opening
 
 
-@pytest.mark.usefixtures("each_kind_of_seal")
 def test_frames_open_in_the_order_in_which_they_were_sealed():
     frames, opening = sealed(3)
     assert [bytes(opening.open(frame)) for frame in frames] == [b"frame 0", b"frame 1", b"frame 2"]
     assert len(frames[0]) == len(b"frame 0") + MAC_BYTES
 
 
-@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_that_is_replayed_is_refused():
     frames, opening = sealed(1)
     opening.open(frames[0])
@@ -248,7 +239,6 @@ def test_a_frame_that_is_replayed_is_refused():
         opening.open(frames[0])
 
 
-@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_missing_or_reordered_frame_is_detected():
     frames, opening = sealed(3)
     opening.open(frames[0])
@@ -256,7 +246,6 @@ def test_a_missing_or_reordered_frame_is_detected():
         opening.open(frames[2])
 
 
-@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_that_is_altered_anywhere_is_refused():
     frames, _ = sealed(1)
     for place in range(len(frames[0])):
@@ -267,7 +256,6 @@ def test_a_frame_that_is_altered_anywhere_is_refused():
             opening.open(bytes(altered))
 
 
-@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_that_is_too_short_for_its_seal_is_refused():
     _, opening = sealed(0)
     for length in range(MAC_BYTES + 1):
@@ -275,7 +263,6 @@ def test_a_frame_that_is_too_short_for_its_seal_is_refused():
             opening.open(bytes(length))
 
 
-@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_that_is_sent_back_is_refused():
     dialler, listener = sides()
     shaken(dialler, listener)
@@ -284,7 +271,6 @@ def test_a_frame_that_is_sent_back_is_refused():
         opening.open(sealing.close(b"mine"))
 
 
-@pytest.mark.usefixtures("each_kind_of_seal")
 def test_a_frame_of_another_connection_is_refused():
     frames, _ = sealed(1)
     dialler, _ = sides()
@@ -310,12 +296,12 @@ def test_equal_payloads_give_different_frames_that_do_not_show_them():
     assert len({card, *texts}) == 4
 
 
-@pytest.mark.parametrize("stripped", [{"dialler"}, {"listener"}, {"dialler", "listener"}])
-def test_an_offer_of_encryption_cannot_be_removed_on_the_way(stripped):
-    def passed_on(greeting, sender):
-        return msgspec.msgpack.encode(msgspec.msgpack.decode(greeting)[:-1]) if sender in stripped else greeting
+@pytest.mark.parametrize("old", ["dialler", "listener"])
+def test_a_peer_with_a_secret_that_does_not_encrypt_is_told_to_upgrade_and_gets_no_proof(old):
+    def without_offer(greeting):
+        return msgspec.msgpack.encode(msgspec.msgpack.decode(greeting)[:-1])
 
     dialler, listener = sides()
-    answer = listener.receive(passed_on(dialler.begin(), "dialler"))
-    with pytest.raises(PeerRefusedError, match="the secrets differ"):
-        listener.receive(dialler.receive(passed_on(answer, "listener")))
+    new, greeting = (listener, dialler.begin()) if old == "dialler" else (dialler, listener.receive(dialler.begin()))
+    with pytest.raises(PeerRefusedError, match="upgrade the older replica and keep its files"):
+        new.receive(without_offer(greeting))

@@ -62,14 +62,14 @@ def test_seams_and_left_logs():
     assert OwnLog("", "anna~2", holdings, facts, Random(1)).doubted == ["anna~1"]
 
 
-def test_listed_addresses_upgraded_members_and_the_birth_of_the_run_file(monkeypatch):
+def test_listed_addresses_and_the_birth_of_the_run_file(monkeypatch):
     sample = json.loads(SAMPLE.with_name("member-facts-1.json").read_text())
     facts = {name: bytes.fromhex(fact) for name, fact in sample.items()}
     facts |= {"members": msgspec.msgpack.encode({"ben": ""}), "fences": msgspec.msgpack.encode({"cora": {}})}
     stored = {"vector": VersionVector(), "floor": VersionVector(), "head": 0, "facts": facts}
     start = {"log_id": "", "fresh_log_id": "anna~1", "random": Random(1), "now": 0.0}
     core = ReplicaCore("anna", addresses=["10.0.0.2:7401", "10.0.0.3:7401"], **stored, **start)
-    assert (core.member_count, core.are_all_upgraded) == (2, True)
+    assert core.member_count == 2
     monkeypatch.setattr(restores, "_changed", lambda _: b"a later time")
     monkeypatch.setattr(run_file, "birth_ns", lambda path: 1798363800000000007 if path.name == "j-node-run" else 1)
     assert [restores.fits_lock(facts["lock_changed"], Path(name)) for name in ("j-node", "copy-node")] == [True, False]

@@ -6,7 +6,6 @@ import anyio
 import pytest
 
 from crdts import ORSet
-from replication.core.members.upgraded import Upgraded
 from tests.unit.replication.nodes.operation.clusters import add, elements, in_virtual_time
 
 HOUR = 3600
@@ -73,11 +72,3 @@ async def test_a_value_that_follows_a_deletion_gets_no_older_time(cluster, momen
             assert await outcome(cluster) == (set(), True)
         await add(c if moment == "on another node" else b, "permanent")
     assert await outcome(cluster) == ({"permanent"}, False)
-
-
-@in_virtual_time
-async def test_a_deletion_cancels_concurrent_times_while_a_member_may_run_an_earlier_release(cluster, monkeypatch):
-    monkeypatch.setattr(Upgraded, "is_everybody", False)
-    b, _ = await renewed_while_cut_off(cluster, with_value=False)
-    await b.replicator.delete("set")
-    assert await outcome(cluster) == (set(), False)

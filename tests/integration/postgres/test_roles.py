@@ -1,5 +1,6 @@
 """The PostgreSQL store with roles that need a password or have few connections."""
 
+import asyncio
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -14,8 +15,10 @@ from calliope import (
     StorageError,
     UntypedEvent,
 )
+from calliope.domain.outbox.failover import FailoverWatch
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.client import address as postgres_address
+from calliope.stores.postgres.client.takeover import Server
 from tests.helpers.postgres import OwnServer, url_of_schema
 from tests.integration.postgres.statements import PATIENCE_SECONDS, of
 
@@ -110,3 +113,18 @@ async def test_any_number_of_readers_share_the_connections_that_the_url_allows(r
         with psycopg.connect(running.url) as connection:
             counting = "SELECT count(*) FROM pg_stat_activity WHERE usename = 'counted'"
             assert connection.execute(counting.encode()).fetchall()[0][0] in (3, 4)  # one writes and one listens
+
+
+@pytest.mark.event_loops("asyncio")
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2", "asyncpg"])
+async def test_the_look_for_a_failover_tells_a_refused_password_from_other_failures(
+    running: OwnServer, closed_address: str, driver: str
+) -> None:
+    ask_for_password(running.url, role := f"asks_with_{driver}", "right")
+
+    async def answer(url: str) -> object:
+        return await asyncio.wrap_future(FailoverWatch(url.replace("postgresql:", f"postgresql+{driver}:"))._ask(None))
+
+    assert isinstance(await answer(running.url.replace("postgres:@", f"{role}:right@")), Server)
+    assert await answer(running.url.replace("postgres:@", f"{role}:wrong@")) == "refused"
+    assert await answer(f"postgresql://{role}:wrong@{closed_address}/postgres") is None

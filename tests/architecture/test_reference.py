@@ -24,7 +24,7 @@ LEFT_OUT = {
     "calliope.domain.SqlView": f"{TARGET} rebuilding switch",
     "replication.transports.memory.MemoryNetwork": "connected forget leave lets_through listen",
     "replication.transports.websocket.WebSocketTransport": "aclose connect refusals replace_credentials start",
-    "replication.http_api.Tokens": "admit find freeze has watched",
+    "replication.http_api.Tokens": "admit find freeze has is_empty watched",
 }
 
 

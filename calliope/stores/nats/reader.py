@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from calliope.errors import CorruptRecordError, EventsRemovedError
+from calliope.limits import RESERVED
 from calliope.stores.nats.arrivals import Arrivals
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.log import Raw
@@ -68,6 +69,10 @@ class NatsReader:
         page = await self._page(stream_id, subject, after, limit, head)
         if kind is None and not page.run and await self._log.last(subject) is None:
             return await self._page(stream_id, self._subjects.of_stream(stream_id, "replicated"), after, limit, head)
+        if kind == "plain" and not page.run and not after and not stream_id.startswith(RESERVED):
+            # The reader of a new stream would ask this next, with a call of its own and four requests.
+            replicated = await self._log.last_if_any(self._subjects.of_stream(stream_id, "replicated"))
+            return Page(page.run, page.through, page.head, is_id_unused=replicated is None)
         return page
 
     async def _page(self, stream_id: str, subject: str, after: int, limit: int, head: int) -> Page:

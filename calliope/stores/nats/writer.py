@@ -163,16 +163,16 @@ class NatsWriter:
         await self.arrivals.published(last)
         return True
 
-    async def end_of(self, stream_id: str) -> End:
-        """Ask the server where a stream ends."""
-        raw = await self.log.last(self.subjects.streams.of(stream_id))
+    async def end_of(self, stream_id: str, *, seems_new: bool = False) -> End:
+        """Ask the server where a stream ends. `seems_new` decides only the order of the questions."""
+        raw = await (self.log.last_if_any if seems_new else self.log.last)(self.subjects.streams.of(stream_id))
         if raw is not None:
             return End(raw.sequence, raw.checked().body.last)
         if self.log.has_removals:  # up to date, because the leader has just reported that there is no message
             noted = await self.log.starts.of(stream_id)
             if noted.start.deleting:  # the new stream must not inherit snapshots from an interrupted deletion
                 await self.log.starts.finish_deletion(noted)
-        replicated = await self.log.last(self.subjects.of_stream(stream_id, "replicated"))
+        replicated = await self.log.last_if_any(self.subjects.of_stream(stream_id, "replicated"))
         return End(0, 0) if replicated is None else End(0, replicated.checked().body.last, "replicated")
 
     def new_composition(self, stream_id: str, version: int) -> Composition:
@@ -302,7 +302,8 @@ class _StreamLane:
         """Write as many requests as fit into one message; return the others."""
         if self._end is None or self._setbacks != self._writer.arrivals.setbacks:
             self._setbacks = self._writer.arrivals.setbacks
-            self._end, self._confirmed = await self._writer.end_of(self._stream_id), True
+            seems_new = left[0].request.expected_version == 0
+            self._end, self._confirmed = await self._writer.end_of(self._stream_id, seems_new=seems_new), True
         composition, chosen, others = self._composed(left, self._end)
         if not chosen:
             if not self._confirmed or self._setbacks != self._writer.arrivals.setbacks:

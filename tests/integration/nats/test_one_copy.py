@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 
 from calliope import Journal
+from calliope.domain import Decider, Repository
 from calliope.stores.nats import log
 from calliope.stores.nats.client.connection import NatsConnection
 from tests.helpers.nats import OwnCluster, OwnServer, new_journal, own_cluster, url_of_journal
@@ -88,3 +89,15 @@ async def test_it_works_while_the_cluster_has_no_leader():
             assert await running.event_stream("a", Bought).query().run_collect() == [Bought("first"), Bought("second")]
             assert await running.event_stream("b", Bought).version() == 1
             assert await running.event_stream("none", Bought).version() == 0
+
+
+async def test_a_command_on_a_new_aggregate_takes_six_questions(url, requests):
+    async with Journal.open(url) as journal:
+        orders = Repository(journal, Decider(0, lambda item, _: Bought(item), lambda count, _: count + 1), Bought)
+        counts = []
+        for number in range(QUERIES):
+            requests.clear()
+            await orders.execute(f"order-{number}", "tea")
+            counts.append(requests.total())
+    # The read, and both kinds of streams; whether the id is closed; both kinds again for the write.
+    assert min(counts) == 6  # the others include background work

@@ -11,6 +11,7 @@ import anyio
 import anyio.lowlevel
 import pytest
 import trio
+from sqlalchemy.ext.asyncio import create_async_engine
 from trio.testing import MockClock
 
 from calliope import Journal
@@ -90,9 +91,13 @@ async def test_a_live_query_gets_the_event_of_another_process(tmp_path):
 
 
 @pytest.mark.event_loops("asyncio")
-async def test_a_view_opens_and_answers(tmp_path):
-    async with computing(0.000_02), SqlView(tmp_path / "view.db", "CREATE TABLE IF NOT EXISTS paid (cents)") as view:
+@pytest.mark.parametrize("has_engine", [False, True])
+async def test_a_view_opens_and_answers(tmp_path, has_engine):
+    engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path / 'view.db'}")
+    view = SqlView(engine if has_engine else tmp_path / "view.db", "CREATE TABLE IF NOT EXISTS paid (cents)")
+    async with computing(0.000_02), view:
         assert await view.fetch("SELECT count(*) FROM paid") == [(0,)]
+    await engine.dispose()
 
 
 @pytest.mark.parametrize("kind", ["shared", "own"])

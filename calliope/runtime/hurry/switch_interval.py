@@ -5,7 +5,7 @@ event loop could not, because the application may stop or block its loop at any 
 
 No lock is waited for: a signal handler or the garbage collector can begin a call in the middle of any method.
 
-Invariant: the interval is low only while `_borrowed` is held, and for at most about `LOW_SECONDS` at a time.
+Invariant: the interval is low only while `_borrowed` is held, and only near the beginning or the end of a call.
 Invariant: the interval is never raised above the application's, and a value that it sets meanwhile stays.
 """
 
@@ -42,7 +42,7 @@ class SwitchInterval:
     """Knows the calls that wait for a thread, in all event loops. Any thread may use it."""
 
     def __init__(self) -> None:
-        self._usual = self._lowered = sys.getswitchinterval()
+        self._usual = sys.getswitchinterval()
         self._reset()
 
     def _reset(self) -> None:
@@ -91,36 +91,46 @@ class SwitchInterval:
             return
         if not system.threads_compete() or not self._borrowed.acquire(blocking=False):
             return
-        wanted = SHORT_SECONDS if now - self._steady_since < LOW_SECONDS else STEADY_SECONDS
-        found = sys.getswitchinterval()
         # An application that changes the interval for a while can have saved ours, and put it back later.
-        if min(abs(found - SHORT_SECONDS), abs(found - STEADY_SECONDS)) > 1.5e-6:
-            self._usual = found
-        if self._usual <= wanted:
+        if not _is_ours():
+            self._usual = sys.getswitchinterval()
+        if self._usual <= (wanted := self._wanted(now)):
             self._borrowed.release()
             return
-        self._lowered = wanted
         _set(wanted)
         try:  # `Thread.start` would wait for the new thread, and so give the GIL away
-            system.unpatched("_thread", "start_new_thread")(self._give_back, (now + LOW_SECONDS,))
+            system.unpatched("_thread", "start_new_thread")(self._give_back, ())
         except RuntimeError:  # the system has no thread to spare, or Python ends; the calls are only slower
             self._restore()
             self._borrowed.release()
 
-    def _give_back(self, at_the_latest: float) -> None:
+    def _wanted(self, now: float) -> float:
+        return SHORT_SECONDS if now - self._steady_since < LOW_SECONDS else STEADY_SECONDS
+
+    def _give_back(self) -> None:
         sleep = system.unpatched("time", "sleep")
         try:
-            while (now := time.monotonic()) < at_the_latest:
-                if now - self._last >= LINGER_SECONDS and not self._is_awaited(now):
+            while (now := time.monotonic()) - self._last < LINGER_SECONDS or self._is_awaited(now):
+                if not _is_ours() or self._usual <= (wanted := self._wanted(now)):
                     break
-                sleep(LINGER_SECONDS)
+                if not _is_at(wanted):
+                    _set(wanted)
+                sleep(LINGER_SECONDS if wanted == SHORT_SECONDS else PAUSE_SECONDS)
         finally:
             self._restore()
             self._borrowed.release()
 
     def _restore(self) -> None:
-        if abs(sys.getswitchinterval() - self._lowered) < 1e-7:
+        if _is_ours():
             _set(self._usual)
+
+
+def _is_ours() -> bool:
+    return _is_at(SHORT_SECONDS) or _is_at(STEADY_SECONDS)
+
+
+def _is_at(seconds: float) -> bool:
+    return abs(sys.getswitchinterval() - seconds) < 1.5e-6  # see `_set`
 
 
 def _set(seconds: float) -> None:

@@ -6,9 +6,9 @@ import time
 from collections.abc import Iterator
 from types import SimpleNamespace
 
-import anyio
 import pytest
 
+from calliope.flow import Source
 from calliope.runtime.hurry import switch_interval, system
 from calliope.runtime.hurry.switch_interval import (
     KEEP_VARIABLE,
@@ -113,9 +113,8 @@ def test_calls_without_a_pause_get_a_gentler_interval(clock):
     SWITCH_INTERVAL.begin(CALL)
     clock.now += LOW_SECONDS * 0.9
     SWITCH_INTERVAL.begin(CALL)
-    clock.pass_until_given_back(LOW_SECONDS * 0.2)
-    SWITCH_INTERVAL.note_delay()
-    assert is_at(STEADY_SECONDS)
+    clock.now += LOW_SECONDS * 0.2
+    block_until(lambda: is_at(STEADY_SECONDS))
 
 
 def test_the_variable_turns_it_off(monkeypatch):
@@ -150,13 +149,21 @@ def test_a_forked_child_has_the_interval_of_the_application_and_can_borrow_it():
     assert os.waitpid(child, 0)[1] == 0
 
 
-def test_a_bridge_borrows_it_for_the_way_there_and_back_but_not_for_a_wait(clock):
+def test_a_bridge_borrows_it_for_a_call_and_again_for_the_way_back(clock):
     async def wait() -> tuple[bool, bool]:
         was_low = is_at(SHORT_SECONDS)
-        await anyio.lowlevel.checkpoint()
-        clock.pass_until_given_back(0.02)
+        clock.pass_until_given_back(LOW_SECONDS)
         return was_low, is_at(0.005)
 
     with background_loop() as bridge:
         assert bridge.call(wait) == (True, True)
         assert is_at(SHORT_SECONDS)
+
+
+def test_a_source_that_waits_behind_a_bridge_does_not_keep_it_low(clock):
+    def wait(_: int) -> bool:
+        clock.pass_until_given_back(LOW_SECONDS / 10)
+        return is_at(0.005)
+
+    with background_loop() as bridge:
+        assert list(bridge.iterate(Source.of(1).map(wait))) == [True]

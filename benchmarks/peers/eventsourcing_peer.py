@@ -1,7 +1,10 @@
 """`eventsourcing`, the best-known Python library of its kind: synchronous, aggregates saved by threads."""
 
+import asyncio
 import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
 from pathlib import Path
 from uuid import UUID
 
@@ -61,6 +64,19 @@ def _replay(folder: Path, count: int) -> float:
         began = time.perf_counter()
         application.repository.get(order.id)
         return count / (time.perf_counter() - began)
+
+
+@asynccontextmanager
+async def saving(folder: Path) -> AsyncIterator[Callable[[int], Awaitable[object]]]:
+    """Open a worker that keeps an aggregate in memory and saves it after each command, in a thread of its own."""
+    loop, order = asyncio.get_running_loop(), Order()
+
+    def execute(number: int) -> None:
+        order.add_item(f"sku-{number % 1000}", 1 + number % 3, 1999)
+        application.save(order)
+
+    with _application(folder) as application, ThreadPoolExecutor(1) as thread:
+        yield lambda number: loop.run_in_executor(thread, execute, number)
 
 
 PEER = EventSourcingPeer(

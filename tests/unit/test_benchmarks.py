@@ -13,6 +13,7 @@ from math import isfinite
 
 import pytest
 
+from benchmarks import busy_process
 from benchmarks.__main__ import GROUPS, main
 from benchmarks.helpers.rendering import as_text, summary
 from benchmarks.helpers.setting import Setting
@@ -202,3 +203,16 @@ def test_an_unknown_table_is_refused_and_the_error_lists_valid_names(capsys):
     error = capsys.readouterr().err
     assert "idlin" in error
     assert "newcomer" in error
+
+
+def test_the_benchmark_of_a_busy_process_has_a_figure_in_each_cell(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(busy_process, "STARVED_SECONDS", 120)
+    monkeypatch.setattr("sys.argv", ["", "--stores", "sqlite", "--seconds", "0.01", "--directory", str(tmp_path)])
+
+    busy_process.main()
+
+    shown = capsys.readouterr().out
+    assert "a record" in shown
+    assert "the worst call" in shown
+    assert "no end" not in shown
+    assert list(tmp_path.iterdir()) == []

@@ -75,10 +75,12 @@ def test_an_address_reachable_from_other_machines_needs_a_token(address, token, 
 
 
 @pytest.mark.parametrize("kind", [Tokens, server.Access])
-async def test_an_empty_list_of_tokens_admits_no_caller_until_tokens_are_loaded(kind):
+async def test_an_empty_list_of_tokens_admits_no_caller_until_tokens_are_loaded(kind, caplog):
     tokens = kind(*[])
     async with api(token=tokens) as berlin:
+        assert (await status(berlin, Authorization=f"Bearer {TOKEN}"), caplog.messages) == (401, [])
         assert [await status(berlin), await status(berlin, Authorization="Bearer ")] == [401, 401]
+        assert caplog.text.count("Tokens(admit_all=True)") == 1
         async with berlin.client.get("/keys") as refusal:
             assert "Tokens(admit_all=True)" in await refusal.text()
         tokens.replace(TOKEN.encode())

@@ -1,6 +1,7 @@
 """A stall of a journal on a server does not let a second scheduler begin a run that is under way."""
 
 import asyncio
+import time
 from contextlib import AsyncExitStack, contextmanager
 from datetime import UTC, datetime
 
@@ -40,29 +41,50 @@ def on_nats():
         yield nats.url_of_journal(server.url, nats.new_journal()), stalled
 
 
+class HeldClock:
+    """Its pauses end only while `goes` is set. That lets the runner be the last writer after a stall."""
+
+    def __init__(self):
+        self.goes = asyncio.Event()
+
+    def now(self):
+        return time.monotonic()
+
+    async def sleep(self, seconds):
+        await asyncio.sleep(seconds)
+        await self.goes.wait()
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("place", [on_postgres, on_nats])
 def test_a_stall_of_the_server_does_not_run_a_living_job_twice(place):
     async def runs_on(url, stalled):
-        runs, begun = [], asyncio.Semaphore(0)
+        runs, begun, clock = [], asyncio.Event(), HeldClock()
 
         async def bill(run):
             runs.append(run.job_id)
-            begun.release()
+            begun.set()
             await asyncio.Event().wait()
 
+        async def start(**options):
+            journal = await stack.enter_async_context(Journal.open(url))
+            options |= {"lease_seconds": LEASE_SECONDS, "stop_seconds": 0.1}
+            await stack.enter_async_context(Scheduler(journal, "office", {"bill": bill}, **options).running())
+            return journal
+
         async with asyncio.timeout(120), AsyncExitStack() as stack:
-            for _ in range(4):
-                journal = await stack.enter_async_context(Journal.open(url))
-                scheduler = Scheduler(journal, "office", {"bill": bill}, lease_seconds=LEASE_SECONDS, stop_seconds=0.1)
-                await stack.enter_async_context(scheduler.running())
-            for job_id in "abcdef":
-                await scheduler.schedule(job_id, "bill", Once(datetime.now(UTC)))
-                await begun.acquire()
+            clock.goes.set()
+            await Scheduler(await start(clock=clock), "office").schedule("june", "bill", Once(datetime.now(UTC)))
+            await begun.wait()
+            await start()
+            await asyncio.sleep(LEASE_SECONDS / 2)  # the second scheduler sees a renewal
+            clock.goes.clear()
             with stalled():
-                await asyncio.sleep(LEASE_SECONDS + 2)
-            await asyncio.sleep(LEASE_SECONDS)
-            return "".join(runs)
+                await asyncio.sleep(LEASE_SECONDS + 1)
+            await asyncio.sleep(1)
+            clock.goes.set()
+            await asyncio.sleep(LEASE_SECONDS / 2)
+            return runs
 
     with place() as (url, stalled):
-        assert asyncio.run(runs_on(url, stalled)) == "abcdef"
+        assert asyncio.run(runs_on(url, stalled)) == ["june"]

@@ -4,7 +4,15 @@ from dataclasses import dataclass, field
 from traceback import format_exception
 from typing import Any
 
-from calliope.errors import CorruptRecordError, JournalError, UnreadableEventError
+from calliope.errors import (
+    CorruptRecordError,
+    EventDecodingError,
+    JournalError,
+    MissingKeyError,
+    MissingUpcasterError,
+    UnknownEventTypeError,
+    UnreadableEventError,
+)
 from calliope.events.recorded_event import RecordedEvent
 from calliope.personal.redaction import Hide, unhidden, without_text
 
@@ -13,6 +21,13 @@ ERROR_CHARACTERS_MAX = 4_000
 
 TRACEBACK_CALLS_MAX = 8
 TRACEBACK_CHARACTERS_MAX = 4_000
+
+_UNREADABLE = tuple(
+    [
+        f"{each.__name__}: "
+        for each in (UnknownEventTypeError, MissingUpcasterError, MissingKeyError, EventDecodingError)
+    ]
+)
 
 
 @dataclass(frozen=True)
@@ -86,6 +101,11 @@ def parked_unread(error: Exception) -> Parked | None:
     if isinstance(error, CorruptRecordError) and error.position is not None:
         return Parked(error.position, "", "", in_words(error), 1, cause=error)
     return None
+
+
+def was_unreadable(recorded_error: str) -> bool:
+    """Return whether an error, as `in_words` has recorded it, says that a worker could not decode an event."""
+    return recorded_error.startswith(_UNREADABLE)
 
 
 def ends_run(error: Exception) -> bool:

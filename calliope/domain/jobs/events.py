@@ -40,6 +40,7 @@ class JobScheduled:
         since: runs up to this time do not count.
         data: the data for the function; `data.py` describes the stored form of typed data.
         replaced: the task and data until now, if retention may delete the event that has them.
+        home: the `home` of a single job. `home.py` says where that of a repeating job is.
     """
 
     job_id: str
@@ -49,6 +50,7 @@ class JobScheduled:
     since: datetime
     data: Any = None
     replaced: JobCall | None = None
+    home: str | None = None
 
 
 @event("calliope.job.cancelled")

@@ -25,14 +25,16 @@ async def repeat(streams: JobStreams, job: Job, failed: FailedRun) -> None:
     if not run.id or run.call is None:
         raise CalliopeError(f"the run of job {job_id!r} cannot be repeated: retention has deleted how it began")
     events: list[JobEvent] = []
+    scheduling = await streams.scheduling_of(job)
     if not job.is_open:  # schedulers look at an ended job only after it is scheduled again
-        unchanged = JobScheduled(job_id, job.task, job.schedule, job.missed, job.since, job.data)
+        home = None if scheduling is None else scheduling.data.home
+        unchanged = JobScheduled(job_id, job.task, job.schedule, job.missed, job.since, job.data, home=home)
         events.append(streams.with_replaced(unchanged, job))
         if job.cancelled:
             events.append(JobCancelled(job_id))
     # The end of a run is stored once for each `run_id`, so the repetition needs its own.
     run_id = derived_id(run.id, job.version)
     events.append(JobStarted(job_id, run_id, failed.planned, "", RepeatedRun(run.id, run.call)))
-    origin = await streams.correlation_of(job)
+    origin = None if scheduling is None else scheduling.metadata.get("correlation_id")
     metadata = None if origin is None else {"correlation_id": origin}
     await streams.stream_of(job).persist(events, expected_version=job.version, metadata=metadata)

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from functools import wraps
 from inspect import Signature, signature
 from itertools import product
@@ -13,6 +14,7 @@ from calliope import Journal
 from calliope.stores.memory import MemoryStore
 from crdts import ORSet
 from replication import Node, Settings
+from replication.testing.application.wall_clocks import WallClockLoop
 from replication.transports.memory import MemoryNetwork
 from tests.simulation.node_stories import VirtualLoop, copy_of, use_virtual_time
 
@@ -95,7 +97,12 @@ async def removed(node: Node) -> set[str]:
     return {member.replica_id for member in await node.members() if member.state == "removed"}
 
 
-def in_virtual_time(test: Callable[..., Awaitable[None]]):
+def with_virtual_wall_clock(test: Callable[..., Awaitable[None]]):
+    """Like `in_virtual_time`, but timestamps and deadlines follow that time too."""
+    return in_virtual_time(test, moves_wall_clock=True)
+
+
+def in_virtual_time(test: Callable[..., Awaitable[None]], *, moves_wall_clock: bool = False):
     """Run a test, and give it a `Cluster` as `cluster`."""
 
     async def run(arguments) -> None:
@@ -106,8 +113,12 @@ def in_virtual_time(test: Callable[..., Awaitable[None]]):
 
     @wraps(test)
     def plain(**arguments) -> None:
-        loop = VirtualLoop()
-        with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=lambda: loop) as runner:
+        loop = WallClockLoop() if moves_wall_clock else VirtualLoop()
+        with (
+            loop.travelling() if moves_wall_clock else nullcontext(),
+            pytest.MonkeyPatch.context() as patch,
+            asyncio.Runner(loop_factory=lambda: loop) as runner,
+        ):
             use_virtual_time(patch)
             runner.run(run(arguments))
 

@@ -14,7 +14,8 @@ class EventReceived:
 
     Attributes:
         cause_id: the id of the record that contained the event.
-        position: the position of that record; a process receives events in this order.
+        position: the position of that record; a process receives events in this order. A replayed deadline has the
+            position of the event before it, because its own record follows the events that it must precede.
         event: the event.
         deadline_id: the deadline that caused the event, if one did.
     """

@@ -26,7 +26,8 @@ def test_calls_at_a_majority_succeed_while_members_change(releases, new, site, l
     far.kill()
     newcomer = site.node("newcomer", peers=[centre]).start(other)
     ledger.add(caller, "orders", "with the newcomer", replicas=3)
-    # The dead member seems alive to the patient caller, so a read there would fail. A write after one join does not.
-    ledger.add(caller, "orders", "after a death", replicas="majority", timeout=5)
+    # The dead member seems alive to the patient caller, so a read or a fetch there would fail. After one join, a wait
+    # for a majority does not.
+    ledger.add(caller, "orders", "after a death")
     caller.do("wait_until_held", "majority")
     assert newcomer.do("get", "orders", "ORSet", replicas="majority") == ledger.keys["orders"]

@@ -140,6 +140,23 @@ async def test_the_writes_of_one_turn_share_a_fetch(monkeypatch):
     assert fetches in (["majority"], ["majority"] * 2)  # trio can run the first write again before the others begin
 
 
+@pytest.mark.anyio
+async def test_the_writes_of_one_key_keep_their_order_and_share_commits(monkeypatch):
+    async def append():
+        called.append(number := len(called))
+        await node.replicator.update("list", RGA, lambda items: items.append(number), replicas="majority")
+
+    monkeypatch.setattr("trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING", False)  # Hypothesis makes trio shuffle
+    async with MemoryNetwork() as network, node_of(network, "a") as node:
+        called, store = [], node.journal.store
+        for _ in range(10):  # trio reverses about half of its turns
+            async with anyio.create_task_group() as tasks:
+                for _ in range(100):
+                    tasks.start_soon(append)
+        assert list(await node.replicator.get("list", RGA)) == called
+        assert store.vector[store.log_id] < 150  # with one write in each turn of the loop, it is about 400
+
+
 async def cut_off(cluster):
     nodes = await cluster.form("abc")
     await anyio.sleep(10)

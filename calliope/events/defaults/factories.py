@@ -7,7 +7,7 @@ import time
 from datetime import UTC, date, datetime
 from typing import Any
 
-from calliope.events.defaults.layouts import StoredField
+from calliope.events.layouts import StoredField
 from calliope.events.values.changes import first_change
 from calliope.events.values.parts import parts_of
 

@@ -10,20 +10,20 @@ Invariant: a shadow may reject a harmless payload, which only costs time. It nev
 """
 
 from collections.abc import Collection, Mapping
-from enum import Enum
 from functools import reduce
 from operator import or_
 from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
-from calliope.events.defaults.layouts import (
+from calliope.events.layouts import (
     Layout,
     StoredField,
     alternatives_of,
     class_of,
     has_defaults,
     layout_of,
+    tags_of,
     type_arguments_of,
 )
 
@@ -65,7 +65,7 @@ class Shadows:
         members = [each for each in members if get_origin(each) is not Literal]
         if len(members) == 1:
             return self._of_one(members[0], levels - 1) | _SCALARS
-        tags = _tags_of(members)
+        tags = tags_of(members)
         if tags is None:
             return _SCALARS
         return reduce(or_, [self._of_class(*each, levels - 1) for each in zip(members, tags, strict=True)]) | _SCALARS
@@ -129,24 +129,3 @@ def _generic(collection: Any, *arguments: Any) -> Any:
 def _layout(hint: Any) -> Layout | None:
     declared = class_of(hint)
     return None if declared is None else layout_of(declared)
-
-
-def _tags_of(members: list[Any]) -> list[tuple[str, Any]] | None:
-    """Return a tag for each class of a union, all with one key; None if no field tells the classes apart."""
-    candidates = [_possible_tags(_layout(each)) for each in members]
-    for key in candidates[0] if candidates else ():
-        values = [each.get(key) for each in candidates]
-        if len(set(values)) == len(values) and set(map(type, values)) in ({str}, {int}):
-            return [(key, value) for value in values]
-    return None
-
-
-def _possible_tags(layout: Layout | None) -> dict[str, Any]:
-    """Return the keys that have one value in every payload of a class: its tag, or a discriminator of pydantic."""
-    if layout is None or layout.form != "map":
-        return {}
-    if layout.tag is not None:
-        return dict([layout.tag])
-    literals = {each.key: get_args(each.hint) for each in layout.fields if get_origin(each.hint) is Literal}
-    tags = {key: values[0] for key, values in literals.items() if len(values) == 1}
-    return {key: tag.value if isinstance(tag, Enum) else tag for key, tag in tags.items()}

@@ -64,7 +64,7 @@ async def test_the_types_and_streams_of_other_services_can_be_left_out(journal):
 @pytest.mark.parametrize(
     ("fields", "version", "words"),
     [
-        ([("price", int), ("rebate", int, 0)], 1, ["position 3", "'rebate'", "write an upcaster", "(2 events)"]),
+        ([("price", int), ("rebate", int, 0)], 1, ["position 3", "'rebate'", "StoredAs('discount')", "(2 events)"]),
         ([("id", UUID, field(default_factory=uuid4))], 1, ["position 1", "'id'", "None = None", "(3 events)"]),
         ([("price", str)], 1, ["position 1", "$.price", "write an upcaster", "(3 events)"]),
         ([("price", int)], 2, ["position 1", "no upcaster from version 1", "@upcast", "(3 events)"]),

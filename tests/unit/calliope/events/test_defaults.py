@@ -2,7 +2,6 @@
 
 import itertools
 import time
-from collections.abc import Callable
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -11,7 +10,6 @@ from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
-import msgspec
 import pydantic
 import pytest
 from pydantic.alias_generators import to_camel
@@ -20,46 +18,18 @@ from typing_extensions import TypeAliasType, TypedDict
 from calliope import EventDecodingError, Journal, UntypedEvent, event, upcast
 from calliope.events.defaults import checking
 from calliope.personal import Personal
+from tests.unit.calliope.events.classes import (
+    ORDERED,
+    Made,
+    of_attrs,
+    of_dataclasses,
+    of_msgspec,
+    of_pydantic,
+)
 
 pytestmark = pytest.mark.anyio
 
 T = TypeVar("T")
-
-
-@dataclass
-class Made:
-    """A default that comes from a factory."""
-
-    factory: Callable[..., Any]
-
-
-def _with_factories(fields, make):
-    return [(*each[:2], make(each[2].factory)) if isinstance(each[-1], Made) else each for each in fields]
-
-
-def of_dataclasses(name, fields, **options):
-    return make_dataclass(name, _with_factories(fields, lambda made: field(default_factory=made)), **options)
-
-
-def of_msgspec(name, fields, **options):
-    return msgspec.defstruct(name, _with_factories(fields, lambda made: msgspec.field(default_factory=made)), **options)
-
-
-def of_attrs(name, fields, *, slots=True):
-    body = {each[0]: each[2] for each in _with_factories(fields, attrs.Factory) if len(each) == 3}
-    return attrs.define(type(name, (), {"__annotations__": dict(each[:2] for each in fields), **body}), slots=slots)
-
-
-def of_attrs_without_slots(name, fields):
-    return of_attrs(name, fields, slots=False)
-
-
-def of_pydantic(name, fields):
-    fields = _with_factories(fields, lambda made: pydantic.Field(default_factory=made))
-    return pydantic.create_model(name, **{each[0]: (*each[1:], ...)[:2] for each in fields})
-
-
-ORDERED = [of_dataclasses, of_msgspec, of_attrs_without_slots, of_pydantic]
 
 
 @pytest.fixture(params=[*ORDERED, of_attrs])
@@ -114,7 +84,7 @@ class TestRenamedField:
         before = make("Sold", [("price", int), ("discount", int, 0)])
         after = make("Sold", [("price", int), ("rebate", int, 0)])
         stored = [after(price=1, rebate=2), before(price=9), before(price=9, discount=15)]
-        with pytest.raises(EventDecodingError, match=r"position 3 .* 'discount' where Sold has 'rebate'.* upcaster"):
+        with pytest.raises(EventDecodingError, match=r"position 3 .* 'discount' where Sold has 'rebate'.*StoredAs"):
             await read_as(after, *stored)
 
     @pytest.mark.parametrize(

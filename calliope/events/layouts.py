@@ -6,6 +6,7 @@
 import dataclasses
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from enum import Enum
 from functools import lru_cache, partial
 from types import UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
@@ -16,8 +17,7 @@ from typing_extensions import is_typeddict
 from calliope.events.pydantic_models import is_pydantic
 from calliope.events.values.parts import CLASSES_REMEMBERED_MAX
 from calliope.runtime.hints import unaliased, written_hints
-
-_QUALIFIERS = frozenset({"Final", "Required", "NotRequired", "ReadOnly"})  # by name: typing_extensions has its own
+from crdts.elements.marks import QUALIFIERS, check_distinct, stored_names_of
 
 
 @dataclass(eq=False)
@@ -33,6 +33,7 @@ class StoredField:
         takes_fields: whether the factory takes the earlier fields, as pydantic allows.
         may_be_omitted: whether the class itself may write a payload without it.
         varies: whether the factory's results vary; None until a payload has lacked the field.
+        class_key: the key that msgspec or pydantic uses. Only `StoredAs` makes `key` differ from it.
     """
 
     name: str
@@ -43,6 +44,7 @@ class StoredField:
     takes_fields: bool = False
     may_be_omitted: bool = False
     varies: bool | None = None
+    class_key: str = ""
 
     @property
     def may_vary(self) -> bool:
@@ -68,6 +70,17 @@ class Layout:
 
 
 def _layout_of(declared: Any) -> Layout | None:
+    if (layout := _declared_layout(declared)) is None:
+        return None
+    names = stored_names_of(declared) if layout.form == "map" else {}  # the other forms store no names
+    for each in layout.fields:
+        each.class_key, each.key = each.key, names.get(each.name, each.key)
+    if names:
+        check_distinct(declared, [each.key for each in layout.fields] + ([layout.tag[0]] if layout.tag else []))
+    return layout
+
+
+def _declared_layout(declared: Any) -> Layout | None:
     if is_pydantic(declared) and hasattr(declared, "model_fields"):
         if not getattr(declared, "__pydantic_complete__", True):  # it names a class that is defined after it
             declared.model_rebuild(raise_errors=False)
@@ -89,7 +102,10 @@ def _layout_of(declared: Any) -> Layout | None:
 
 
 layout_of: Callable[[type], Layout | None] = lru_cache(CLASSES_REMEMBERED_MAX)(_layout_of)
-"""Return the layout of a class; None if it has no fields, such as `str` or `list`."""
+"""Return the layout of a class; None if it has no fields, such as `str` or `list`.
+
+It raises `TypeError` if a `StoredAs` would have no effect, or gives two fields one name.
+"""
 
 
 def _of_model(name: str, info: Any) -> StoredField:
@@ -171,7 +187,7 @@ def alternatives_of(hint: Any) -> list[Any]:
     """Return the members of a union, or else the one type, without aliases and annotations."""
     hint = unaliased(hint)
     origin = get_origin(hint)
-    if origin is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
+    if origin is Annotated or getattr(origin, "_name", None) in QUALIFIERS:
         return alternatives_of(get_args(hint)[0])
     if origin in (Union, UnionType):
         return [each for member in get_args(hint) for each in alternatives_of(member)]
@@ -228,3 +244,24 @@ def nesting_fields(declared: type) -> tuple[StoredField, ...]:
     layout = layout_of(declared)
     is_generic = bool(getattr(declared, "__parameters__", ()) or type_arguments_of(declared))
     return tuple([each for each in (layout.fields if layout else ()) if is_generic or has_defaults(each.hint)])
+
+
+def tags_of(members: list[Any]) -> list[tuple[str, Any]] | None:
+    """Return a tag for each class of a union, all with one key; None if no field tells the classes apart."""
+    candidates = [_possible_tags(layout_of(class_of(each) or object)) for each in members]
+    for key in candidates[0] if candidates else ():
+        values = [each.get(key) for each in candidates]
+        if len(set(values)) == len(values) and set(map(type, values)) in ({str}, {int}):
+            return [(key, value) for value in values]
+    return None
+
+
+def _possible_tags(layout: Layout | None) -> dict[str, Any]:
+    """Return the keys that have one value in every payload of a class: its tag, or a discriminator of pydantic."""
+    if layout is None or layout.form != "map":
+        return {}
+    if layout.tag is not None:
+        return dict([layout.tag])
+    literals = {each.key: get_args(each.hint) for each in layout.fields if get_origin(each.hint) is Literal}
+    tags = {key: values[0] for key, values in literals.items() if len(values) == 1}
+    return {key: tag.value if isinstance(tag, Enum) else tag for key, tag in tags.items()}

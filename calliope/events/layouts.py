@@ -17,7 +17,7 @@ from typing_extensions import is_typeddict
 from calliope.events.pydantic_models import is_pydantic
 from calliope.events.values.parts import CLASSES_REMEMBERED_MAX
 from calliope.runtime.hints import unaliased, written_hints
-from crdts.elements.marks import QUALIFIERS, check_distinct, stored_names_of
+from crdts.elements.marks import QUALIFIERS, check_distinct, hints_of, stored_names_of
 
 
 @dataclass(eq=False)
@@ -82,8 +82,7 @@ def _layout_of(declared: Any) -> Layout | None:
 
 def _declared_layout(declared: Any) -> Layout | None:
     if is_pydantic(declared) and hasattr(declared, "model_fields"):
-        if not getattr(declared, "__pydantic_complete__", True):  # it names a class that is defined after it
-            declared.model_rebuild(raise_errors=False)
+        hints_of(declared)  # completes a model that names a class that is defined after it
         fields = [_of_model(name, info) for name, info in declared.model_fields.items() if not info.exclude]
         return Layout(tuple(fields), "value" if getattr(declared, "__pydantic_root_model__", False) else "map")
     if issubclass(declared, msgspec.Struct):

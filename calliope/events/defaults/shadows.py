@@ -57,8 +57,9 @@ class Shadows:
 
     def _of(self, hint: Any, levels: int) -> Any:
         if not has_defaults(hint):
-            # A small number costs nothing to decode, while `Raw` is a new object each time.
-            return Any if hint in (int, bool) else self._skipped
+            # `Raw` is a new object each time. None, small numbers and "" are not, and other usual values cost as much.
+            is_small = all(each in (int, bool, str, type(None)) for each in alternatives_of(hint))
+            return Any if is_small else self._skipped
         if levels <= 0:
             return _NOTHING
         members = [each for each in alternatives_of(hint) if get_args(each) or _layout(each) is not None]

@@ -3,12 +3,9 @@
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import anyio
-import anyio.lowlevel
 import pytest
 import trio
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -19,7 +16,8 @@ from calliope.domain import SqlView
 from calliope.runtime.hurry import calls, system
 from calliope.runtime.hurry.switch_interval import KEEP_VARIABLE, SWITCH_INTERVAL
 from calliope.runtime.threads import Threads, run_in_thread
-from tests.helpers.waiting import PATIENCE_SECONDS
+from tests.helpers.computing import computing
+from tests.helpers.waiting import PATIENCE_SECONDS, until
 
 pytestmark = pytest.mark.anyio
 
@@ -27,22 +25,6 @@ pytestmark = pytest.mark.anyio
 @dataclass
 class Paid:
     cents: int
-
-
-@asynccontextmanager
-async def computing(turn_seconds: float = 0.001) -> AsyncIterator[None]:
-    async def compute() -> None:
-        while True:
-            end = time.perf_counter() + turn_seconds
-            while time.perf_counter() < end:
-                pass
-            await anyio.lowlevel.checkpoint()
-
-    async with anyio.create_task_group() as tasks:
-        tasks.start_soon(compute)
-        with anyio.fail_after(PATIENCE_SECONDS):
-            yield
-        tasks.cancel_scope.cancel()
 
 
 @pytest.fixture
@@ -115,10 +97,18 @@ async def test_a_loop_that_is_busy_pauses_until_a_call_in_a_thread_ends(monkeypa
 async def test_pauses_that_no_thread_uses_become_rare(monkeypatch, pauses, looks):
     pretend_shares(monkeypatch, 1, 1)
     with calls.Hurried():
-        while len(pauses) < 6:  # noqa: ASYNC110 - nothing announces a pause
-            await anyio.sleep(0.01)
+        await until(lambda: len(pauses) >= 6)
     assert not any(pauses)
     assert looks[:7] == [0.002, 0.004, 0.008, 0.016, 0.02, 0.02, 0.02]
+
+
+async def test_a_loop_that_is_busy_with_a_crowd_of_callers_pauses_only_after_a_while(monkeypatch, pauses):
+    pretend_shares(monkeypatch, 1, 1)
+    began = time.monotonic()
+    with calls.Hurried():
+        calls.hurry().note_crowd()
+        await until(lambda: pauses, pause=0.001)
+    assert time.monotonic() - began >= calls.SLOW_LOOK_SECONDS
 
 
 async def test_an_idle_process_neither_pauses_nor_changes_the_interval(tmp_path, monkeypatch, pauses):
@@ -138,9 +128,7 @@ async def test_a_closed_journal_leaves_no_call_and_no_store(tmp_path):
         for call in orders.query().run_collect, lambda: orders.persist(Paid(5)):
             with anyio.move_on_after(0):
                 await call()
-    with anyio.fail_after(PATIENCE_SECONDS):
-        while hurry._calls:  # noqa: ASYNC110 - a read may still be on its way back
-            await anyio.sleep(0.01)
+    await until(lambda: not hurry._calls)  # a read may still be on its way back
     assert hurry._store_count == 0
 
 

@@ -110,7 +110,8 @@ class SwitchInterval:
     def _give_back(self) -> None:
         sleep = system.unpatched("time", "sleep")
         try:
-            while (now := time.monotonic()) - self._last < LINGER_SECONDS or self._is_awaited(now):
+            # `abs`, because the last call may have been in a test that had moved the clock.
+            while abs((now := time.monotonic()) - self._last) < LINGER_SECONDS or self._is_awaited(now):
                 if not _is_ours() or self._usual <= (wanted := self._wanted(now)):
                     break
                 if not _is_at(wanted):

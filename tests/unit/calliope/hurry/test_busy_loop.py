@@ -141,6 +141,25 @@ def test_a_clock_that_jumps_does_not_stop_at_each_look(looks):
     assert len(looks) < 1_000
 
 
+def test_a_call_can_begin_while_trio_ends():
+    begun = []
+
+    async def cleaning_up():
+        try:
+            yield
+        finally:  # trio runs this after it has closed its system nursery
+            with calls.Hurried():
+                begun.append(True)
+
+    left_open = cleaning_up()
+
+    async def main() -> None:
+        await anext(left_open)
+
+    trio.run(main)
+    assert begun
+
+
 async def test_without_a_gil_no_timer_runs(monkeypatch):
     monkeypatch.setattr(sys, "_is_gil_enabled", lambda: False, raising=False)
     with calls.Hurried():

@@ -18,7 +18,7 @@ from benchmarks.helpers.main_calls import Call, main_calls, one_by_one
 from benchmarks.helpers.ordering import ItemAdded, add_up
 from benchmarks.helpers.orders import FORMS, LINES, DataclassOrder, decide, evolve, line
 from calliope import Journal, Query
-from calliope.domain import Decider, Repository
+from calliope.domain import AtLeastOnce, Decider, JournalOffsets, Projection, Receptor, Repository, Send
 from crdts import LWWMap, PNCounter
 from replication import Node
 
@@ -65,6 +65,40 @@ def _calls_of_keys(node: Node) -> dict[str, Call]:
     }
 
 
+async def _calls_of_followers(folder: Path, stack: AsyncExitStack) -> dict[str, Call]:
+    """Each call persists a replicated event, and waits for its effect at the follower's home."""
+    journal = (await stack.enter_async_context(Node.open(folder / "home.db", replica_id="a"))).journal
+    effects = asyncio.Queue[object]()
+
+    async def send(*_: object, command_id: str = "") -> None:
+        effects.put_nowait(command_id)
+
+    async def cause(stream_id: str, number: int) -> object:
+        await journal.replicated_event_stream(stream_id, ItemAdded, replica_id="a", follows="journal").persist(
+            line(number)
+        )
+        return await effects.get()
+
+    mails = Projection("mails", journal, AtLeastOnce(None, JournalOffsets(journal)), prefix="mailed", home="a")
+    mails.on(ItemAdded)(send)
+    bills = Receptor(
+        journal,
+        "bills",
+        lambda record: Send(record.data, to="bill"),
+        events=ItemAdded,
+        commands=ItemAdded,
+        deliver=send,
+        prefix="billed",
+        home="a",
+    )
+    await stack.enter_async_context(mails.running())
+    await stack.enter_async_context(bills.running())
+    return {
+        "a mail at its home": partial(cause, "mailed"),
+        "a receptor's command at its home": partial(cause, "billed"),
+    }
+
+
 async def _main(folder: Path) -> None:
     async with (
         Journal.open("memory://") as memory,
@@ -74,6 +108,7 @@ async def _main(folder: Path) -> None:
         calls = await _calls_of_streams(memory) | await _calls_of_aggregates(memory) | _calls_of_keys(node)
         batches = {f"{name}, in memory": one_by_one(call) for name, call in calls.items()}
         batches |= await main_calls(folder, stack)
+        batches |= {name: one_by_one(call) for name, call in (await _calls_of_followers(folder, stack)).items()}
         await asyncio.sleep(SETTLING_SECONDS)
         gc.freeze()  # one full collection of all modules would outweigh a turn
         print(json.dumps(list(batches)), flush=True)

@@ -10,7 +10,11 @@ from typing import Any
 import anyio
 import pytest
 
+from calliope import UntypedEvent
 from calliope.domain import Every, Scheduler, Timers
+from calliope.domain.reacting.moves.claims import Claims
+from calliope.domain.reacting.moves.marks import marks_of
+from calliope.limits import HOME_CLAIM
 from crdts import LWWMap, ORSet, PNCounter, Text
 from replication import Node
 from replication.commands.repair.lost_keys import LostKeys
@@ -43,6 +47,17 @@ pytestmark = [pytest.mark.slow, pytest.mark.anyio, pytest.mark.event_loops("asyn
 def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("till").mkdir()
+
+
+async def test_the_progress_marks_of_the_losing_side_are_not_written_again():
+    async def lost(node: Node) -> None:
+        await sell(node, "milk")
+        mark = {"series": "a", "claim": "b", "positions": [9]}
+        await marks_of(Claims(node.journal, "projection", "mails")).persist(UntypedEvent(HOME_CLAIM, mark))
+
+    await fork(partial(sell, item="bread"), partial(sell, item="tea"), lost)
+    await calliope("repair till/journal.db server.db --save lost.jsonl")
+    assert saved("events")["calliope:home:marks:projection:mails"]["outcome"] == "needless"
 
 
 async def test_the_steps_of_the_manual_lose_nothing():

@@ -3,12 +3,13 @@
 import shutil
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
+from datetime import UTC, datetime
 from pathlib import Path
 
 import anyio
 import pytest
 
-from calliope import Journal
+from calliope import CorruptRecordError, Journal, UntypedEvent
 from calliope.copying import back_up, restore
 from calliope.domain import HomeError, Rejection, homes
 from calliope.streams import site as sites
@@ -16,7 +17,8 @@ from replication import Node
 from replication.spaces import Hub, Reader
 from tests.helpers import nats, postgres
 from tests.helpers.waiting import until
-from tests.unit.replication.homes.box_office import FOLLOWERS, Sold, halls, projection, sell
+from tests.unit.calliope.sqlite.damaged_journals import execute
+from tests.unit.replication.homes.box_office import FOLLOWERS, Sold, halls, projection, receptor, sell
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
@@ -94,6 +96,70 @@ async def test_a_worker_of_a_listening_home_on_a_new_disk_repeats_no_effect(urls
                 async with lisbon_in(tmp_path, peers=[berlin.address]):
                     await anyio.sleep_forever()
     assert len(mails) == 2
+
+
+@pytest.mark.parametrize("follower", [projection, receptor])
+async def test_a_worker_resumes_on_a_new_disk_and_at_another_site(urls, tmp_path, follower, monkeypatch):
+    monkeypatch.setattr(homes, "CATCH_UP_SECONDS", 120)
+    mails, sales = [], []
+
+    async def take_turn(node: Node, journal: Journal) -> None:
+        """Mail the open sales and ten that both sites make at once, and leave one open."""
+        mailing = follower(journal, mails, home=node.replica_id, partitions=2)
+        if sales:
+            await mailing.take_over(resume=True)
+        async with mailing.running():
+            async with anyio.create_task_group() as tasks:
+                for site in [node, lisbon] * 5:
+                    sales.append(f"sale {len(sales)}")
+                    tasks.start_soon(sell, site, sales[-1])
+            await until(lambda: set(sales) <= set(mails))
+        sales.append(f"open {len(sales)}")
+        await sell(node, sales[-1])
+
+    async with lisbon_in(tmp_path, listen=ANY_PORT) as lisbon:
+        for url in urls:
+            async with (
+                Node.open(url, replica_id="berlin", peers=[lisbon.address]) as berlin,
+                Journal.open(url) as worker,
+            ):
+                await berlin.sync()
+                await take_turn(berlin, worker)
+                await berlin.wait_until_held("all", timeout=120)
+        await take_turn(lisbon, lisbon.journal)
+    assert sorted(mails) == sorted(sales[:-1])
+
+
+async def test_reporting_and_resuming_need_the_archive(tmp_path, caplog):
+    path, old = tmp_path / "berlin.db", tmp_path / "old.db"
+    async with Node.open(path, replica_id="berlin", archive=old) as berlin:
+        for _ in range(2):  # a stream keeps its last event
+            await sell(berlin, "old")
+        assert (await berlin.journal.archive(older_than=datetime.now(UTC))).events == 1
+        async with Journal.open(path) as worker:
+            await projection(worker, [], home="berlin", after="now").catch_up()
+            assert "cannot report its progress" in caplog.text
+            await projection(berlin.journal, [], home="berlin", after="now").catch_up()
+            with pytest.raises(HomeError, match="Open the journal with its archive"):
+                await projection(worker, [], home="berlin").take_over(resume=True)
+        await projection(berlin.journal, [], home="berlin").take_over(resume=True)
+
+
+async def test_a_damaged_event_does_not_keep_a_follower_from_resuming(tmp_path):
+    async with Node.open(path := tmp_path / "berlin.db", replica_id="berlin") as berlin:
+        await sell(berlin, "hall-1")
+        damaged = await berlin.journal.event_stream("notes", UntypedEvent).persist(UntypedEvent("Noted", "a note"))
+        await sell(berlin, "hall-2")
+        await projection(berlin.journal, mails := [], home="berlin", prefix="hall-").catch_up()
+        await berlin.journal.snapshots.delete_snapshots("calliope:projection:mails")
+    execute(path, f"UPDATE event SET payload = x'00' WHERE position = {damaged.position}")
+    async with Node.open(path, replica_id="berlin") as berlin:
+        with pytest.raises(CorruptRecordError):
+            await berlin.journal.records(event_type=UntypedEvent).run_collect()
+        await (mailing := projection(berlin.journal, mails, home="berlin", prefix="hall-")).take_over(resume=True)
+        await sell(berlin, "hall-3")
+        await mailing.catch_up()
+    assert mails == ["hall-1", "hall-2", "hall-3"]
 
 
 async def test_a_worker_does_not_decide_on_a_restored_journal_before_its_node_starts(tmp_path, impatient):

@@ -126,12 +126,17 @@ class NodeCommands:
         halls = Repository(self._node.journal, HALL, Reserved, home=self._node.replica_id)
         return (await halls.execute("hall", Reserved(seat, guest))).state
 
-    async def mail_at_home(self) -> list[str]:
-        """Return the guests for which a projection with this node as its home has no mail yet."""
+    async def mail_at_home(self, take_over: dict[str, bool] | None = None) -> list[str]:
+        """Return the guests for which a projection with this node as its home has no mail yet.
+
+        With the arguments of `take_over`, call that first.
+        """
         journal, guests = self._node.journal, []
         target = AtLeastOnce(guests, JournalOffsets(journal))
         mails = Projection("mails", journal, target, depends_on_order=False, home=self._node.replica_id)
         mails.on(Reserved)(lambda record, guests: guests.append(record.data.guest))
+        if take_over is not None:
+            await mails.take_over(**take_over)
         await mails.catch_up()
         return guests
 

@@ -8,7 +8,9 @@ from calliope import Journal
 from calliope.domain import HomeError
 from replication import Node
 from tests.data.stored.write_homes import SAMPLE
-from tests.unit.replication.homes.box_office import Sold, halls, projection
+from tests.data.stored.write_marks import SAMPLE as MARKS
+from tests.helpers.waiting import until
+from tests.unit.replication.homes.box_office import Sold, halls, projection, receptor, texts
 
 
 @pytest.mark.anyio
@@ -25,3 +27,20 @@ async def test_the_stored_sample_keeps_its_meaning(tmp_path):
         await lisbon.remove("berlin")  # a copied journal would wait for it
         with pytest.raises(HomeError, match="another journal, of replica 'berlin'"):
             await projection(lisbon.journal, [], home="lisbon").catch_up()
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+async def test_the_stored_marks_keep_their_meaning(tmp_path):
+    (path := tmp_path / "lisbon.db").write_bytes(gzip.decompress(MARKS.read_bytes()))
+    async with Node.open(path, replica_id="lisbon") as lisbon:
+        await lisbon.remove("berlin")
+        await projection(lisbon.journal, mails := [], home="lisbon").catch_up()  # from its stored note
+        assert mails == ["open"]
+        await (moved := texts(lisbon, sent := [])).take_over(resume=True)
+        async with moved.running():
+            await until(lambda: "open seller" in sent and "open buyer" in sent)
+        assert sorted(sent) == ["open buyer", "open seller", "parked buyer"]
+        async with receptor(lisbon.journal, late := [], home="lisbon", after="now").running():
+            await until(lambda: "open" in late)
+        assert late == ["open"]  # the other sales were made before its stored start

@@ -46,21 +46,27 @@ def test_an_old_hub_and_an_old_device_follow_the_writers(old, new, site):
 
 
 @pytest.mark.releases("0.10.0")
-@pytest.mark.parametrize("deleter", ["office", "van"])
-def test_a_record_of_an_old_writer_goes_after_its_upgrade(old, new, site, tmp_path, deleter):
-    hub = site.hub().start(new)
+@pytest.mark.parametrize("deleted", ["before", "after"])
+def test_a_record_of_old_writers_goes_after_their_upgrade(old, new, site, tmp_path, deleted):
+    hub = site.hub().start(old)
     hub.do("add_space")
     marks = {name: {"mark_file": str(tmp_path / f"{name}.mark")} for name in ("office", "van")}
-    office = site.device("office", hub).start(new, **marks["office"])
-    van = site.device("van", hub).start(old, **marks["van"])
+    office, van = (site.device(name, hub).start(old, **marks[name]) for name in marks)
     for writer in office, van:
         writer.do("edit_text", JOB, "Ring twice.")
         sync(office, van)
-    {"office": office, "van": van}[deleter].do("delete", JOB)
-    sync(office, van)
+    if deleted == "before":
+        van.do("delete", JOB)
+        sync(office, van)
     assert [each.do("is_stored", JOB) for each in (office, van, hub)] == [True] * 3
 
-    van.restart(new, **marks["van"])
+    for device in office, van:
+        device.stop()
+    hub.restart(new)
+    for device in office, van:
+        device.start(new, **marks[device.name])
+    if deleted == "after":
+        office.do("delete", JOB)
 
     wait_until_purged(office, van, hub)
     insert_again(van, office, hub)

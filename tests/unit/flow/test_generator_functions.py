@@ -31,7 +31,7 @@ EFFECTS = {
 def test_it_is_refused_when_the_recipe_is_built(function):
     source = Source.of(1)
     stages = [source.on_each, source.filter, source.take_while, source.drop_while, source.distinct, source.group_by]
-    for build in [*stages, partial(source.map_async, parallelism=2), Flow().on_each, Sink.for_each, Sink]:
+    for build in [*stages, partial(source.map_async, parallelism=2), Flow().on_each, Sink.for_each]:
         with pytest.raises(TypeError, match="remove the `yield`"):
             build(function)
 

@@ -1,0 +1,71 @@
+"""Of several workers of a saga, one records the reactions. The others step in when it is gone or slow."""
+
+import asyncio
+import time
+from dataclasses import dataclass
+
+import pytest
+
+from calliope.domain import Process, ProcessManager, Send
+from calliope.domain.reacting.crew import STEP_SECONDS
+from tests.unit.domain.fleet import with_fleet, worker_name
+
+
+@dataclass(frozen=True)
+class Ordered:
+    order: str
+    at: float
+
+
+class Billing:
+    """Eight workers that bill each order. `billed` has the worker and the delay of each bill."""
+
+    def __init__(self, fleet, seconds: float = 0, **options) -> None:
+        self.fleet, self.billed = fleet, []
+
+        async def deliver(to, command, *, command_id):
+            self.billed.append((worker_name.get(), time.time() - command.at))
+            await asyncio.sleep(seconds)
+
+        process = Process(None, lambda record: record.data.order, lambda _, event: Send(event, to="bills"))
+        options |= {"events": Ordered, "commands": Ordered, "deliver": deliver}
+        fleet.start(lambda journal: ProcessManager(journal, "bills", process, **options).run(), *range(8))
+
+    async def order(self, *orders: str, pause: float = 3) -> None:
+        async with self.fleet.journal() as journal:
+            for order in orders:
+                await journal.event_stream("shop", Ordered).persist(Ordered(order, time.time()))
+                await asyncio.sleep(pause)
+
+
+@pytest.mark.parametrize("orders", ["abcde", "aaaaa"], ids=["new processes", "one process"])
+@with_fleet
+async def test_an_event_costs_eight_workers_the_writes_that_it_costs_one(fleet, orders):
+    await (billing := Billing(fleet)).order("a", "a")
+    before = fleet.appends
+    await billing.order(*orders)
+
+    assert fleet.appends - before == 3 * len(orders)  # the event, the reaction and the answer
+    assert max(delay for _, delay in billing.billed[2:]) < 0.1
+
+
+@pytest.mark.parametrize("end", ["freeze", "stop"])
+@with_fleet
+async def test_only_the_first_event_after_the_loss_of_the_winner_is_late(fleet, end):
+    await (billing := Billing(fleet)).order("a", "b")
+    winner = billing.billed[-1][0]
+    fleet.frozen.add(winner) if end == "freeze" else fleet.workers[winner].cancel()
+    await billing.order("c", "d", "e")
+
+    first, *later = [delay for _, delay in billing.billed[2:]]
+    assert (len(later), first < STEP_SECONDS + 0.1, max(later) < 0.1) == (2, True, True)
+
+
+@with_fleet
+async def test_slow_deliveries_spread_over_the_workers(fleet):
+    await (billing := Billing(fleet, seconds=5, parallelism=4)).order(*map(str, range(100)), pause=0.3)
+    await asyncio.sleep(200)
+
+    assert len(billing.billed) == 100
+    assert len({worker for worker, _ in billing.billed}) >= 4
+    assert max(delay for _, delay in billing.billed) < 45  # a lone worker would begin the last one after 90 seconds

@@ -160,10 +160,6 @@ def test_a_user_finds_out_why_a_projection_stands_still_and_resumes_it(page, pro
     program.prices["<b>chair</b>"] = 80
     notice.get_by_role("button", name="Retry").click()
     expect(page.get_by_text("No event is parked.")).to_be_visible()
-    page.once("dialog", lambda question: question.accept())
-    page.get_by_role("button", name="Rebuild").click()
-    expect(page.get_by_text("The last rebuild failed: AtLeastOnce cannot be rebuilt")).to_be_visible()
-    expect(page.get_by_role("status")).to_contain_text("The rebuild of sales has failed.")
 
 
 @in_one_scheme

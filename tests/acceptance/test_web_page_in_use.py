@@ -257,3 +257,10 @@ def test_the_diagram_shows_what_real_nodes_knew_of_each_other(machine):
         page.goto(f"{one.url}/ui#/key?name=visits")
         expect(page.get_by_role("heading", level=1)).to_have_text("visits")
         expect(page.locator(".drawing text")).to_have_text(["one", "two"])
+        expect(page.locator(".drawing .concurrent")).to_have_count(2)
+        for _ in range(49):  # only the later one of the two concurrent changes is among the newest 50
+            say(one, 1)
+        page.reload()
+        expect(points).to_have_count(50)
+        expect(page.locator(".drawing .concurrent")).to_have_count(1)
+        expect(page.locator("main")).to_contain_text("Some older changes of one are concurrent too")

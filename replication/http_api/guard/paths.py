@@ -17,7 +17,7 @@ _REPORTS = ("/erasures", "/ui/data/")
 _OWN_DATA = ("/ui/data/events", "/ui/data/stream", "/ui/data/key", "/ui/data/value")
 """… except those that show the caller's events and values."""
 
-_ERROR_FIELDS = ("error", "key_error", "rebuild_error", "traceback", "problem", "forks")
+_ERROR_FIELDS = ("error", "key_error", "rebuild_error", "rebuild_refusal", "traceback", "problem", "forks")
 
 _PART = r"""[^\s'"():,;]"""
 

@@ -11,6 +11,7 @@ from calliope import Journal, RecordedEvent, Source, UntypedEvent
 from calliope.events.bookmark import Bookmark
 from calliope.inspection.activity import activity_of
 from calliope.inspection.application_streams import application_streams
+from calliope.inspection.concurrency import outside_of, writer_of
 from calliope.inspection.newest import newest_of_stream, newest_records
 from calliope.inspection.related import neighbours_of, record_at, related_records
 from calliope.inspection.search import Widened, begins_a_stream, streams_containing, widened
@@ -104,11 +105,13 @@ async def show_stream(request: web.Request) -> web.Response:
     """List the events of a stream, the newest first. `next` is the sequence number to continue before, or null."""
     check_parameters(request, "id", "before")
     before = number_in(request, "before", 0) or None
-    found = await newest_of_stream(request.app[JOURNAL], request.query.get("id", ""), limit=EVENTS, before=before)
+    journal = request.app[JOURNAL]
+    found = await newest_of_stream(journal, request.query.get("id", ""), limit=EVENTS, before=before)
     is_complete = len(found) < EVENTS or found[-1].sequence_number == 1
     return answer(
         {
-            "events": [record_as_json(record) | {"writer": _writer_of(record)} for record in found],
+            "events": [record_as_json(record) | {"writer": writer_of(record)} for record in found],
+            "outside": (await outside_of(journal, found))._asdict() if found and writer_of(found[0]) else None,
             "next": None if is_complete else found[-1].sequence_number,
         }
     )
@@ -152,11 +155,6 @@ async def follow(request: web.Request) -> web.StreamResponse:
 
 def _stream_as_json(stream: StreamSummary) -> dict[str, Any]:
     return {"stream_id": stream.stream_id, "kind": stream.kind, "events": stream.sequence_number}
-
-
-def _writer_of(record: RecordedEvent[UntypedEvent]) -> str:
-    """Return the name under which versions count an event, such as `berlin~4a676c5c`; empty in a plain stream."""
-    return record._record.writer  # noqa: SLF001 - users need only the replica id
 
 
 def _announced(record: RecordedEvent[UntypedEvent]) -> tuple[Bookmark, dict[str, Any]]:

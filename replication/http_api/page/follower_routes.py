@@ -10,7 +10,8 @@ from calliope.domain.jobs.schedule import Cron, Every, Once, Schedule
 from calliope.domain.parked import ParkedEvents
 from calliope.domain.projections.reports import Disorder
 from calliope.domain.reacting.parked import Parked
-from calliope.inspection.followers import followers_of, request_rebuild
+from calliope.inspection.failing_commands import Failure
+from calliope.inspection.followers import Follower, followers_of, request_rebuild
 from calliope.inspection.jobs import (
     JOBS_MAX,
     ExtraRuns,
@@ -29,7 +30,7 @@ from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.bodies import body_of
 from replication.http_api.cluster.erasures import unfinished
 from replication.http_api.node_key import NODE
-from replication.http_api.page.settings import JOURNAL, LAG_SEARCH, SETTINGS, check_changes_allowed
+from replication.http_api.page.settings import FAILING_COMMANDS, JOURNAL, LAG_SEARCH, SETTINGS, check_changes_allowed
 from replication.http_api.plain_values import as_json
 from replication.http_api.rights import MANAGE, READ_ALL, RIGHTS, needs
 
@@ -76,26 +77,9 @@ class RunRequest(msgspec.Struct, forbid_unknown_fields=True):
 async def show_followers(request: web.Request) -> web.Response:
     """List what reacts to events, with the events that could not be handled and the unfinished erasures."""
     journal = request.app[JOURNAL]
-    followers = [
-        {
-            "kind": each.kind,
-            "name": each.name,
-            "position": each.position,
-            "saved": None if each.saved is None else each.saved.isoformat(),
-            "waiting_since": None if each.waiting_since is None else each.waiting_since.isoformat(),
-            "is_lag_known": each.is_lag_known,
-            "partitions": each.partitions,
-            "unserved": each.unserved,
-            "workers": [{"host": worker.host, "process_id": worker.process_id} for worker in each.workers],
-            "is_rebuild_requested": each.is_rebuild_requested,
-            "rebuild_error": each.rebuild_error,
-            "disorder": each.disorder.reason,
-            "stays_disordered": each.disorder > Disorder.AWAITS_REBUILD,
-            "parked": [_parked_as_json(parked) for parked in each.parked[:PARKED_MAX]],
-            "parked_count": len(each.parked),
-        }
-        for each in await followers_of(journal, request.app[LAG_SEARCH])
-    ]
+    found = await followers_of(journal, request.app[LAG_SEARCH])
+    failures = await request.app[FAILING_COMMANDS].added_to([parked for each in found for parked in each.parked])
+    followers = [_follower_as_json(each, failures) for each in found]
     now = datetime_of(journal.now()).isoformat()  # the clock of the browser may be wrong
     erasures = msgspec.to_builtins(await unfinished(journal, request.app.get(NODE)))
     return answer({"head": await journal.head(), "now": now, "followers": followers, "erasures": erasures})
@@ -189,6 +173,31 @@ def _in_words(schedule: Schedule) -> str:
             return f"every {interval}"
         case Once(time):
             return f"once at {time.isoformat()}"
+
+
+def _follower_as_json(follower: Follower, all_failures: list[Failure]) -> dict[str, Any]:
+    failures = [each for each in all_failures if each.parked.follower == f"{follower.kind}:{follower.name}"]
+    return {
+        "kind": follower.kind,
+        "name": follower.name,
+        "position": follower.position,
+        "saved": None if follower.saved is None else follower.saved.isoformat(),
+        "waiting_since": None if follower.waiting_since is None else follower.waiting_since.isoformat(),
+        "is_lag_known": follower.is_lag_known,
+        "partitions": follower.partitions,
+        "unserved": follower.unserved,
+        "workers": [{"host": worker.host, "process_id": worker.process_id} for worker in follower.workers],
+        "is_rebuild_requested": follower.is_rebuild_requested,
+        "rebuild_error": follower.rebuild_error,
+        "rebuild_refusal": follower.rebuild_refusal,
+        "disorder": follower.disorder.reason,
+        "stays_disordered": follower.disorder > Disorder.AWAITS_REBUILD,
+        "parked": [
+            _parked_as_json(each.parked) | {"first_position": each.first_position, "is_under_way": each.is_under_way}
+            for each in failures[:PARKED_MAX]
+        ],
+        "parked_count": len(failures),
+    }
 
 
 def _parked_as_json(parked: Parked) -> dict[str, Any]:

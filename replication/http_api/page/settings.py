@@ -7,6 +7,7 @@ from typing import Any
 from aiohttp import web
 
 from calliope.domain import Repository
+from calliope.inspection.failing_commands import FailingCommands
 from calliope.inspection.lag_search import LagSearch
 from calliope.journal import Journal
 from replication.http_api.answers import RefusedRequestError
@@ -31,6 +32,7 @@ class PageSettings:
     outboxes: Sequence[tuple[object, str]] = field(default=(), repr=False)  # a URL may have a password
 
 
+FAILING_COMMANDS = web.AppKey("failing_commands", FailingCommands)
 JOURNAL = web.AppKey("journal", Journal)
 LAG_SEARCH = web.AppKey("lag_search", LagSearch)
 SETTINGS = web.AppKey("page_settings", PageSettings)

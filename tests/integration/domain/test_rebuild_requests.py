@@ -114,6 +114,7 @@ async def test_a_request_does_not_repeat_side_effects(journal):
     async with projection.running():
         result = await command("rebuild", "sales: all", "--wait")
     assert (mails, "AtLeastOnce cannot be rebuilt" in result.stderr) == ([30], True)
+    assert "last rebuild refused: AtLeastOnce cannot be rebuilt" in (await command("lag")).stdout
 
 
 async def test_an_unknown_projection_is_refused(journal):

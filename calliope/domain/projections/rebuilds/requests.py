@@ -45,6 +45,11 @@ class RebuildRequests:
         self._seen = self.requested = self.answered = 0
         self.error = ""
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether `error` says that the target allows no rebuild. Then none has begun, and nothing needs a repair."""
+        return "cannot be rebuilt" in self.error  # the stored answer has only the text, and all targets use these words
+
     async def load(self) -> None:
         """Read the events since the last call."""
         async for record in self._stream.records(self._seen):

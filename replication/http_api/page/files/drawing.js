@@ -29,13 +29,27 @@ function newlyObserved(event, index, events) {
   return [...newest.values()];
 }
 
-/** Draw events or changes, the oldest first. `link` returns the address that chooses one of them. */
-export function drawing(events, chosen, link, noun) {
+/** Return a sentence for each side of the diagram, older and newer, that has events concurrent with some of `events`. */
+function concurrentOutside(events, sides, noun) {
+  return Object.entries(sides).flatMap(([side, others]) => {
+    const writers = others.filter((other) => events.some((each) => concurrent(each, other))).map((other) => replicaOf(other.writer));
+    return writers.length ? [`Some ${side} ${noun}s of ${[...new Set(writers)].sort().join(", ")} are concurrent too, but are not shown here. `] : [];
+  });
+}
+
+/**
+ * Draw events or changes, the oldest first. `outside` has the nearest older and newer event of each writer, which stand
+ * for all that are not drawn. `link` returns the address that chooses an event.
+ */
+export function drawing(events, outside, chosen, link, noun) {
+  const older = Object.entries(outside.earlier).map(([writer, counter]) => ({ writer, version: { [writer]: counter } }));
+  const newer = Object.entries(outside.later).map(([writer, version]) => ({ writer, version }));
+  const all = [...older, ...events, ...newer];
   const replicas = [...new Set(events.map((event) => replicaOf(event.writer)))].sort();
   const x = (event) => LEFT + STEP * events.indexOf(event);
   const y = (event) => TOP + LANE * replicas.indexOf(replicaOf(event.writer));
   const width = LEFT + STEP * Math.max(events.length, 4), height = TOP * 2 + LANE * (replicas.length - 1);
-  const isConcurrent = (event) => (chosen ? concurrent(chosen, event) : events.some((each) => concurrent(each, event)));
+  const isConcurrent = (event) => (chosen ? concurrent(chosen, event) : all.some((each) => concurrent(each, event)));
   return html`<div class="drawing"><svg width=${width} height=${height} role="group" aria-label="Space-time diagram">
       ${replicas.map((replica, index) => svg`
         <text x="8" y=${TOP + LANE * index + 4}>${replica.length > 18 ? `${replica.slice(0, 17)}…` : replica}</text>
@@ -50,5 +64,7 @@ export function drawing(events, chosen, link, noun) {
     <p class="quiet">Each point is one ${noun}. A line shows when a replica first knew of another replica's ${noun}.
       ${chosen ? `Red ${noun}s are concurrent with the chosen one: neither writer knew of the other's ${noun}.`
         : events.some(isConcurrent) ? `Red ${noun}s were written concurrently with others. Choose one to see with which.`
-        : `None of these ${noun}s are concurrent.`}</p>`;
+        : `None of these ${noun}s are concurrent${outside.is_complete ? "" : " with each other"}.`}
+      ${concurrentOutside(chosen ? [chosen] : events, { older, newer }, noun)}
+      ${outside.is_complete ? "" : `They were not compared with all ${noun}s that are not shown.`}</p>`;
 }

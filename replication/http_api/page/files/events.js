@@ -122,7 +122,7 @@ export async function oneStream(parameters, page) {
   const link = (event) => `#/stream?${new URLSearchParams({ ...Object.fromEntries(parameters), event: event.position })}`;
   return html`<h1>${stream}</h1>
     ${answer.events.some(isStep) ? html`<p>${timelineLink(stream, "Show the timeline of this process")}</p>` : nothing}
-    ${isReplicated ? drawing([...answer.events].reverse(), chosen, link, "event") : nothing}
+    ${isReplicated ? drawing([...answer.events].reverse(), answer.outside, chosen, link, "event") : nothing}
     ${chosen ? html`<p><a href="#/event/${chosen.position}">Show the chosen event</a></p>` : nothing}
     ${events(answer.events, { empty: "This stream has no events.", showsWriter: isReplicated, marked: (event) => event === chosen || event.position > page.seen })}
     ${answer.next ? html`<p><a href="#/stream?${new URLSearchParams({ id: stream, before: answer.next })}">Older events</a></p>` : nothing}`;

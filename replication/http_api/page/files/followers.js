@@ -3,16 +3,17 @@
 import { html, nothing } from "./lit-html.js";
 import { ask, change } from "./data.js";
 import { outboxSection } from "./outboxes.js";
-import { actionButton, eventLink, streamLink, table, time } from "./parts.js";
+import { actionButton, counted, eventLink, streamLink, table, time } from "./parts.js";
 import { NAMES, lag, named, state, workers } from "./standing.js";
 
 /** The parked events that the reader has retried. If one is parked and waits for no retry, its retry has failed. */
 const retried = new Set();
 
-/** The projections whose rebuild the page has seen requested, and those whose rebuild it has seen succeed. */
-const rebuilds = { awaited: new Set(), succeeded: new Set() };
+/** The projections whose rebuild the page has seen requested, seen succeed, and seen refused. */
+const rebuilds = { awaited: new Set(), succeeded: new Set(), refused: new Set() };
 
-const keyOf = (parked) => `${parked.position} ${parked.follower}`;
+/** A command of a process gets a new position each time that it is parked. */
+const keyOf = (parked) => `${parked.first_position} ${parked.follower}`;
 
 /** Return a note if the server has cut a list: it sends at most `limit` rows of one name. */
 function cut(names, limit, text) {
@@ -61,11 +62,12 @@ export async function askFollowers(page) {
   page.parked = answer.followers.reduce((sum, follower) => sum + follower.parked_count, 0);
   page.failedErasures = countFailed(answer.erasures);
   page.hasErasingViews = answer.erasures.views.length > 0;
-  for (const { name, is_rebuild_requested: isRequested, rebuild_error: error } of answer.followers.filter((each) => each.kind === "projection")) {
+  for (const { name, is_rebuild_requested: isRequested, rebuild_error: error, rebuild_refusal: refusal } of answer.followers.filter((each) => each.kind === "projection")) {
     if (isRequested) rebuilds.awaited.add(name);
     else if (awaitedBefore.has(name) && rebuilds.awaited.delete(name)) {
-      if (!error) rebuilds.succeeded.add(name);
-      page.announce(error ? `The rebuild of ${name} has failed.` : `The rebuild of ${name} has finished.`);
+      if (refusal) rebuilds.refused.add(name);
+      else if (!error) rebuilds.succeeded.add(name);
+      page.announce(`The rebuild of ${name} ${refusal ? "was refused. Nothing was changed" : error ? "has failed" : "has finished"}.`);
     }
   }
   return answer;
@@ -103,6 +105,7 @@ function rebuilding(projection, page) {
     });
   return html`${page.about.allow_changes ? actionButton("Rebuild", rebuild) : nothing}
     ${projection.rebuild_error ? html`<span class="bad">The last rebuild failed: ${projection.rebuild_error}</span>`
+      : projection.rebuild_refusal ? (rebuilds.refused.has(projection.name) ? html`<span class="quiet">Refused: ${projection.rebuild_refusal}</span>` : nothing)
       : rebuilds.succeeded.has(projection.name) ? html`<span class="good">Rebuilt</span>` : nothing}
     ${projection.disorder ? html`<span class=${projection.stays_disordered ? "bad" : "warn"}>Wrong order: ${projection.disorder}.</span>` : nothing}`;
 }
@@ -119,11 +122,11 @@ function parkedEvent(parked, page, wasRetried) {
   const what = isCommand ? "deliver a command, parked" : `handle ${parked.event_type || "a damaged event"}`;
   return html`<section class="notice" aria-label="Parked event ${parked.position}">
     <p><strong>${NAMES[kind] ?? kind} ${name.join(":")}</strong> could not ${what} at position
-      ${eventLink(parked.position)} in ${streamLink(parked.stream_id)} after ${parked.attempts} ${parked.attempts === 1 ? "attempt" : "attempts"}.</p>
+      ${eventLink(parked.position)} in ${streamLink(parked.stream_id)}${parked.attempts ? ` after ${counted(parked.attempts, "attempt")}` : ""}.</p>
     <pre class="reason">${parked.error}</pre>
     ${wasRetried && !parked.is_retried ? html`<p><strong>The retry failed too.</strong></p>` : nothing}
     ${parked.is_retried ? html`<p>It is being retried. If no program runs this ${NAMES[kind]?.toLowerCase()}, the next start retries it.</p>` : nothing}
-    ${page.about.allow_changes
+    ${parked.is_under_way ? nothing : page.about.allow_changes
       ? html`<p>${actionButton("Retry", () => decide(false), "primary")}
           ${actionButton("Skip", () => confirm(`Let ${name.join(":")} leave out the event at position ${parked.position} for ever?`) && decide(true))}</p>`
       : html`<p class="quiet">This page is read-only. To retry or skip events here, start it with --allow-changes; if it

@@ -279,7 +279,17 @@ function refresh() {
   planRefresh();
 }
 
+/** Whether the first press of the present double click was on a link or a button. */
+let hasPressedControl = false;
+
+/** The control may be gone at the second press. That would select a word of the next view, and so stop the updates. */
+function selectNothingAfterControl(event) {
+  if (event.detail === 1) hasPressedControl = Boolean(event.target.closest("a, button"));
+  else if (hasPressedControl) event.preventDefault();
+}
+
 document.body.replaceChildren();
+addEventListener("mousedown", selectNothingAfterControl);
 addEventListener("hashchange", () => show());
 document.addEventListener("visibilitychange", () => nextRefresh !== null && refresh()); // a hidden tab is not updated
 show();

@@ -1,0 +1,214 @@
+"""The web page at `/ui` tells an operator the truth about retries, rebuilds, jobs, causes and concurrent events."""
+
+import re
+import threading
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+import anyio
+import pytest
+from anyio.from_thread import BlockingPortal, start_blocking_portal
+from sqlalchemy.ext.asyncio import create_async_engine
+
+from calliope import Journal
+from calliope.domain import (
+    AtLeastOnce,
+    InMemory,
+    JournalOffsets,
+    Process,
+    ProcessManager,
+    Projection,
+    Send,
+    SqlView,
+)
+from replication.http_api.page.settings import PageSettings
+from replication.http_api.server import Tokens, serving_journal
+from tests.acceptance.browser import expect, opened_page, selected_text
+
+pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed without root
+
+PATIENCE_SECONDS = 20.0
+
+
+@dataclass(frozen=True)
+class Ordered:
+    product: str
+
+
+@dataclass(frozen=True)
+class Overdue:
+    pass
+
+
+@dataclass(frozen=True)
+class Bill:
+    pass
+
+
+@dataclass
+class Site:
+    """A journal, and its page in a browser."""
+
+    journal: Journal
+    loop: BlockingPortal
+    url: str
+    page: Any
+    stack: ExitStack
+
+    def run(self, block: Any) -> None:
+        """Stay inside an asynchronous block until the test ends."""
+        self.stack.enter_context(self.loop.wrap_async_context_manager(block))
+
+    def order(self, stream_id: str) -> int:
+        return self.loop.call(self.journal.event_stream(stream_id, Ordered).persist, Ordered("lamp")).position
+
+    def open(self, view: str) -> None:
+        """Load the page anew, so that it remembers nothing."""
+        self.page.goto("about:blank")
+        self.page.goto(f"{self.url}/ui#/{view}")
+
+
+@pytest.fixture(scope="module")
+def page() -> Iterator[Any]:
+    with opened_page("about:blank", PATIENCE_SECONDS, timezone_id="UTC") as page:
+        page.on("dialog", lambda question: question.accept())
+        yield page
+
+
+@asynccontextmanager
+async def _served() -> AsyncIterator[tuple[Journal, str]]:
+    settings = PageSettings(allow_changes=True)
+    async with (
+        Journal.open("memory://") as journal,
+        serving_journal(journal, "127.0.0.1:0", Tokens(admit_all=True), page=settings) as url,
+    ):
+        yield journal, url
+
+
+@pytest.fixture
+def site(page: Any) -> Iterator[Site]:
+    with (
+        start_blocking_portal() as loop,
+        loop.wrap_async_context_manager(_served()) as (journal, url),
+        ExitStack() as stack,
+    ):
+        yield Site(journal, loop, url, page, stack)
+        page.goto("about:blank")
+
+
+@dataclass
+class Billing:
+    """Receives commands. It answers only while `answers` is set, and fails until `works` is."""
+
+    works: bool = False
+    answers: threading.Event = field(default_factory=threading.Event)
+
+    async def deliver(self, *_: Any, **__: Any) -> None:
+        await anyio.to_thread.run_sync(self.answers.wait, PATIENCE_SECONDS)
+        if not self.works:
+            raise KeyError("<b>no rate</b>")
+
+
+def start_billing(site: Site, effect: Any) -> Billing:
+    billing = Billing()
+    billing.answers.set()
+    process = Process(None, lambda record: "17", lambda _, event: [effect] if isinstance(event, Ordered) else [])
+    options: dict[str, Any] = {"events": Ordered | Overdue, "commands": Bill, "deliver": billing.deliver, "attempts": 1}
+    site.run(ProcessManager(site.journal, "pay", process, **options).running())
+    return billing
+
+
+def test_a_command_stays_on_the_page_through_its_retries(site, page):
+    billing = start_billing(site, Send(Bill(), to="invoice-17"))
+    site.order("order-17")
+    site.open("followers")
+    card = page.get_by_role("region", name="Parked event")
+    for works in (False, True):
+        expect(card.get_by_role("button", name="Retry")).to_be_visible()
+        billing.answers.clear()
+        card.get_by_role("button", name="Retry").click()
+        expect(card.get_by_role("button")).to_have_count(0)  # the worker has begun, so a decision would be refused
+        expect(card).to_contain_text("It is being retried.")
+        expect(card).to_contain_text("<b>no rate</b>")
+        expect(card).not_to_contain_text("The retry failed too.")
+        expect(page.get_by_role("row", name="pay")).to_contain_text("1 parked")
+        billing.works = works
+        billing.answers.set()
+        expect(page.get_by_text("No event is parked." if works else "The retry failed too.")).to_be_visible()
+
+
+@pytest.mark.parametrize("control", ["Retry", "calliope:process:pay:17"])
+def test_a_slow_double_click_selects_nothing(site, page, control):
+    start_billing(site, Send(Bill(), to="invoice-17"))
+    site.order("order-17")
+    site.open("followers")
+    page.locator("a, button").get_by_text(control, exact=True).click()
+    heading = page.get_by_role("heading", name="Workers" if control == "Retry" else control)
+    heading.hover(position={"x": 10, "y": 10})  # as if the redraw had put this text under the pointer
+    page.mouse.down(click_count=2)
+    page.mouse.up(click_count=2)
+    assert selected_text(page) == ""
+    heading.dblclick(position={"x": 10, "y": 10})
+    assert selected_text(page) != ""  # a double click on text still selects it
+
+
+@pytest.mark.parametrize("target", ["at least once", "own engine"])
+def test_a_refused_rebuild_leaves_no_trace(site, page, target, tmp_path):
+    view: Any = AtLeastOnce([], JournalOffsets(site.journal))
+    if target == "own engine":
+        engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path / 'view.db'}")
+        site.stack.callback(site.loop.call, engine.dispose)
+        site.run(view := SqlView(engine, "CREATE TABLE mails (product TEXT)"))
+    mails = Projection("mails", site.journal, view)
+    mails.on(Ordered)(lambda record, view: None)
+    site.order("order-17")
+    site.run(mails.running())
+    site.open("followers")
+    row = page.get_by_role("row", name="mails")
+    row.get_by_role("button", name="Rebuild").click()
+    expect(page.get_by_role("status")).to_contain_text("The rebuild of mails was refused.")
+    expect(row).to_contain_text(re.compile("Running.*Refused: .*cannot be rebuilt", re.DOTALL))
+    site.open("overview")
+    expect(page.get_by_role("link", name="Stuck")).to_contain_text("Stuck 0")
+    site.open("followers")
+    expect(row).to_contain_text("Running")
+    expect(row).not_to_contain_text(re.compile("Refused|failed|Rebuilt"))
+
+
+def test_a_failed_rebuild_counts_as_stuck(site, page):
+    prices = [30]
+    sales = Projection("sales", site.journal, InMemory(list), attempts=1)
+    sales.on(Ordered)(lambda record, view: view.append(prices.pop()))
+    site.order("order-17")
+    site.loop.call(sales.catch_up)
+    site.run(sales.running())
+    site.open("followers")
+    page.get_by_role("button", name="Rebuild").click()
+    expect(page.get_by_role("status")).to_contain_text("The rebuild of sales has failed.")
+    expect(page.get_by_text("The last rebuild failed: IndexError")).to_be_visible()
+    site.open("overview")
+    expect(page.get_by_role("link", name="Stuck")).to_contain_text("1 failed rebuild")
+
+
+def test_events_are_concurrent_with_those_on_other_pages(site, page):
+    rome, oslo = (
+        site.journal.replicated_event_stream("room", Ordered, replica_id=name, follows="observed")
+        for name in ("rome", "oslo")
+    )
+    site.loop.call(oslo.persist, Ordered("lamp"))
+    site.loop.call(rome.persist, [Ordered("lamp")] * 50)
+    main, marked = page.locator("main"), page.locator(".drawing .concurrent")
+    site.open("stream?id=room")
+    expect(marked).to_have_count(50)
+    expect(main).to_contain_text("Some older events of oslo are concurrent too")
+    page.get_by_role("link", name="Older events").click()
+    expect(marked).to_have_count(1)
+    expect(main).to_contain_text("Some newer events of rome are concurrent too")
+
+    site.loop.call(oslo.records().run_collect)  # now oslo knows all events
+    site.loop.call(oslo.persist, [Ordered("lamp")] * 50)
+    site.open("stream?id=room")
+    expect(main).to_contain_text("None of these events are concurrent.")
+    expect(marked).to_have_count(0)

@@ -113,7 +113,7 @@ def test_the_programs_print_what_their_pages_say_if_they_run_in_order_in_one_fol
 
 @pytest.mark.soak
 def test_the_read_model_detects_a_restore_and_a_new_one_has_the_events_that_remain(tmp_path: Path) -> None:
-    [program] = [each for each in programs_in("docs/events/event-streams.md") if "def follow" in each]
+    [program] = [each for each in programs_in("docs/reference/details/restores.md") if "def follow" in each]
     printed = run_alone(program.split("async def main")[0] + RESTORE, tmp_path)
     assert printed == ["stale: [('tea',), ('jam',)]", "new: [('tea',), ('oil',)]"]
 
@@ -151,7 +151,7 @@ def rows(db):
 with closing(sqlite3.connect(":memory:")) as old, closing(sqlite3.connect(":memory:")) as new:
     asyncio.run(main(old, new))
 """
-"""Does what "Continue after a restart" describes, with the page's function `follow`."""
+"""Does what "A loop with bookmarks" describes, with the page's function `follow`."""
 
 
 def program_with_a_conflict() -> str:

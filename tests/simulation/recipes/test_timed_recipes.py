@@ -15,7 +15,7 @@ SOAK_SEEDS = 200
 
 KEYS_PAGE = "docs/replicas/expiring-keys.md"
 CACHE, SESSION, LIMITER = (program_with(f"def {name}(", KEYS_PAGE) for name in ("price_of", "log_out", "is_allowed"))
-FOLLOW_ONCE = program_with("def follow(", "docs/events/event-streams.md")
+FOLLOW_ONCE = program_with("def follow(", "docs/reference/details/restores.md")
 READ_MODEL = replaced(FOLLOW_ONCE, "break  # a real reader goes on", "")
 EXPORT = program_with("def export(", "docs/events/sources-flows-and-sinks.md")
 

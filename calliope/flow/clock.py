@@ -11,7 +11,7 @@ from typing import Any, Protocol, runtime_checkable
 
 import anyio
 
-from calliope.flow.running.close_on_break import in_trio
+from calliope.runtime.which_loop import in_trio
 
 _LONGEST_TIMER_SECONDS = 24 * 86_400
 """A timer of Qt's event loop counts its milliseconds in 31 bits."""

@@ -1,6 +1,6 @@
 """The refusal of trio by the parts whose libraries support only asyncio: aiohttp and SQLAlchemy."""
 
-from calliope.flow.running.close_on_break import in_trio
+from calliope.runtime.which_loop import in_trio
 
 
 def check_asyncio(what: str) -> None:

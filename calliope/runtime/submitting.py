@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 import anyio
 
 from calliope.errors import CalliopeError
-from calliope.flow.running.close_on_break import in_trio
+from calliope.runtime.which_loop import in_trio
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from typing import NoReturn
 from calliope.domain.jobs.work import RENEWALS_PER_LEASE
 from calliope.domain.reacting.silence import RENEWALS_MIN
 from calliope.flow import Clock
-from calliope.flow.running.pump import Signal
+from calliope.runtime.waking import Signal
 
 _LATE_AFTER = 1 / 2
 """The part of a lease after which this scheduler begins to write. A healthy runner has renewed its run before."""

@@ -17,8 +17,8 @@ from typing import Generic, TypeVar
 import anyio
 
 from calliope.flow.clock import Clock, check_clock
-from calliope.flow.running.pump import Signal
 from calliope.runtime.instants import MicrosecondClock
+from calliope.runtime.waking import Signal
 
 K = TypeVar("K", bound=Hashable)
 

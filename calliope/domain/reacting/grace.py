@@ -20,8 +20,8 @@ from typing import Any, TypeVar
 
 import anyio
 
-from calliope.flow.running.cancellation import note_ending
-from calliope.flow.running.close_on_break import in_trio
+from calliope.runtime.tasks.cancellation import note_ending
+from calliope.runtime.which_loop import in_trio
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Generator
 from types import coroutine
 from typing import Any, TypeVar
 
-from calliope.flow.running.close_on_break import loaded_trio
+from calliope.runtime.which_loop import loaded_trio
 
 T = TypeVar("T")
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import anyio
 
 from calliope.flow.clock import Clock
-from calliope.flow.running import host
+from calliope.runtime.tasks import host
 
 
 class Alarm:

@@ -18,52 +18,19 @@ inlet from other code) goes through `foreign`:
 
 import asyncio
 import logging
-import sys
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
 from contextvars import copy_context
-from threading import local
 from typing import Any
 
 import anyio
 
 from calliope.flow.inlet import Inlet
+from calliope.runtime.tasks.by_hand import HAND
+from calliope.runtime.which_loop import in_trio, in_trio_run, loaded_trio
 
 _logger = logging.getLogger(__name__)
 _tasks: set[asyncio.Task[None]] = set()  # asyncio itself keeps only weak references to tasks
-
-
-class _Hand(local):
-    busy = False
-
-
-_hand = _Hand()
-
-
-def loaded_trio() -> Any:
-    """Return the module `trio`, or None if the program has not imported it and therefore cannot run on it.
-
-    Calliope never imports trio itself: that would add a quarter to the start of every program that uses asyncio.
-    """
-    trio = sys.modules.get("trio")
-    # Another library may have imported a trio that is too old for Calliope, or another thread may be importing it now.
-    return trio if hasattr(getattr(trio, "lowlevel", None), "in_trio_task") else None
-
-
-def in_trio() -> bool:
-    """Return whether the caller runs in a trio task."""
-    trio = loaded_trio()
-    return trio is not None and trio.lowlevel.in_trio_task()
-
-
-def _in_trio_run() -> bool:
-    trio = loaded_trio()
-    return trio is not None and trio.lowlevel.in_trio_run()
-
-
-def is_by_hand() -> bool:
-    """Return whether the caller is being closed by hand, so that it must not wait."""
-    return _hand.busy
 
 
 def dropper() -> Callable[[Inlet[Any]], None]:
@@ -84,7 +51,7 @@ def _drop_on_asyncio(loop: asyncio.AbstractEventLoop, inlet: Inlet[Any]) -> None
 
 
 def _drop_on_trio(token: Any, inlet: Inlet[Any]) -> None:
-    if _in_trio_run() and loaded_trio().lowlevel.current_trio_token() is token:
+    if in_trio_run() and loaded_trio().lowlevel.current_trio_token() is token:
         _close_by_hand(inlet)
         return
     try:
@@ -94,11 +61,11 @@ def _drop_on_trio(token: Any, inlet: Inlet[Any]) -> None:
 
 
 def _close_by_hand(inlet: Inlet[Any]) -> None:
-    before, _hand.busy = _hand.busy, True
+    before, HAND.is_busy = HAND.is_busy, True
     try:
         _first_step(_logged(inlet.aclose))
     finally:
-        _hand.busy = before
+        HAND.is_busy = before
 
 
 def _first_step(coroutine: Coroutine[Any, Any, None]) -> None:
@@ -109,18 +76,18 @@ def _first_step(coroutine: Coroutine[Any, Any, None]) -> None:
 
 async def foreign(close: Callable[[], Awaitable[None]]) -> None:
     """Await a close function that may wait; when closing by hand, start it and let a task finish it."""
-    if not _hand.busy:
+    if not HAND.is_busy:
         await close()
         return
-    _hand.busy = False  # code that we do not control may run its own streams
+    HAND.is_busy = False  # code that we do not control may run its own streams
     try:
         _start_closing(close)
     finally:
-        _hand.busy = True
+        HAND.is_busy = True
 
 
 def _start_closing(close: Callable[[], Awaitable[None]]) -> None:
-    if _in_trio_run():
+    if in_trio_run():
         loaded_trio().lowlevel.spawn_system_task(_shielded, close, context=copy_context())
     elif (loop := _running_loop()) is not None:
         _start_eagerly(loop, close)

@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 import anyio
 
 from calliope.flow.inlet import Inlet
-from calliope.flow.running.close_on_break import is_by_hand
+from calliope.runtime.tasks.by_hand import is_by_hand
 
 T = TypeVar("T")
 

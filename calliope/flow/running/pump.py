@@ -12,36 +12,13 @@ import anyio
 
 from calliope.flow.demand import ALL, Demand, pull
 from calliope.flow.inlet import Inlet
-from calliope.flow.running import host
-from calliope.flow.running.cancellation import follows_cancellation
-from calliope.flow.running.close_on_break import is_by_hand
 from calliope.flow.running.closing import close
+from calliope.runtime.tasks import host
+from calliope.runtime.tasks.by_hand import is_by_hand
+from calliope.runtime.tasks.cancellation import follows_cancellation
+from calliope.runtime.waking import Signal
 
 T = TypeVar("T")
-
-
-class Signal:
-    """Wakes one waiting task; a signal that is set before the wait is not lost."""
-
-    def __init__(self) -> None:
-        self._is_set = False
-        self._wake_up: host.WakeUp | None = None
-
-    def set(self) -> None:
-        """Wake the waiting task; if there is none, the next wait returns at once."""
-        self._is_set = True
-        if self._wake_up is not None:
-            self._wake_up.set()
-
-    async def wait(self) -> None:
-        """Return when `set` has been called since the last wait."""
-        if not self._is_set:
-            self._wake_up = host.wake_up()
-            try:
-                await self._wake_up.wait()
-            finally:
-                self._wake_up = None
-        self._is_set = False
 
 
 async def offered(signal: Signal, offer: Callable[[int], Sequence[T] | None], limit: int) -> Sequence[T]:

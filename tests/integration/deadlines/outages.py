@@ -16,8 +16,8 @@ from typing import Any
 import anyio
 
 from calliope import Journal, StorageError
-from calliope.flow.running.close_on_break import in_trio
 from calliope.personal.keyring import CHECK_SECONDS
+from calliope.runtime.which_loop import in_trio
 from replication import Node, Settings
 from replication.transports.protocol import Transport
 

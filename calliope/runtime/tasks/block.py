@@ -13,7 +13,7 @@ from typing import Protocol, cast
 import anyio
 from anyio.lowlevel import checkpoint_if_cancelled
 
-from calliope.flow.running.close_on_break import in_trio
+from calliope.runtime.which_loop import in_trio
 
 _log = logging.getLogger(__name__)
 

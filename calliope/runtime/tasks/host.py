@@ -15,8 +15,9 @@ from typing import Any, Protocol
 
 import anyio
 
-from calliope.flow.running.cancellation import note_ending
-from calliope.flow.running.close_on_break import in_trio, is_by_hand, loaded_trio
+from calliope.runtime.tasks.by_hand import is_by_hand
+from calliope.runtime.tasks.cancellation import note_ending
+from calliope.runtime.which_loop import in_trio, loaded_trio
 
 
 class WakeUp(Protocol):

@@ -6,11 +6,11 @@ from typing import Any
 
 import anyio
 
-from calliope.domain.outbox.failover import FailoverWatch
-from calliope.domain.outbox.postgres import PlainConnection, PostgresConnect, Waiting, server_of
 from calliope.runtime.waking import first_of
 from calliope.stores.postgres.client import takeover
+from calliope.stores.postgres.client.failover_watch import FailoverWatch
 from calliope.stores.postgres.client.loans import discard
+from calliope.stores.postgres.client.plain import PlainConnection, PostgresConnect, Waiting, server_of
 from calliope.stores.postgres.client.takeover import Server
 
 

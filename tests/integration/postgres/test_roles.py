@@ -15,9 +15,9 @@ from calliope import (
     StorageError,
     UntypedEvent,
 )
-from calliope.domain.outbox.failover import FailoverWatch
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.client import address as postgres_address
+from calliope.stores.postgres.client.failover_watch import FailoverWatch
 from calliope.stores.postgres.client.takeover import Server
 from tests.helpers.postgres import OwnServer, url_of_schema
 from tests.integration.postgres.statements import PATIENCE_SECONDS, of

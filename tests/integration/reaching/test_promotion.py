@@ -17,11 +17,10 @@ from sqlalchemy.pool import NullPool
 
 from calliope import Journal
 from calliope import event as named
-from calliope.domain.outbox import failover
-from calliope.domain.outbox.postgres import PlainConnection
 from calliope.domain.sql_view import SqlView
 from calliope.personal import Personal
-from calliope.stores.postgres.client import following, takeover
+from calliope.stores.postgres.client import failover_watch, following, takeover
+from calliope.stores.postgres.client.plain import PlainConnection
 from tests.helpers.folders import temporary_files_in_memory
 from tests.helpers.switchboard import switchboard
 from tests.helpers.waiting import until
@@ -366,13 +365,13 @@ async def test_behind_a_pooler_a_slow_statement_on_the_new_primary_is_spared(own
     monkeypatch.setattr(following, "TRUSTED_SECONDS", inf)
     monkeypatch.setattr(takeover, "SUSPECT_SECONDS", 0.6)
     monkeypatch.setattr(takeover, "ASK_SECONDS", 0.7)
-    looks, look = [], failover._has_slow_statement
+    looks, look = [], failover_watch._has_slow_statement
 
     async def look_and_note(probe: PlainConnection) -> bool:
         looks.append(await look(probe))
         return looks[-1]
 
-    monkeypatch.setattr(failover, "_has_slow_statement", look_and_note)
+    monkeypatch.setattr(failover_watch, "_has_slow_statement", look_and_note)
     cluster, answers = Cluster(own_pair, "proxy"), []
     pgbouncer = import_module("tests.helpers.pgbouncer").pgbouncer
     with pgbouncer(f"postgresql://postgres@/postgres?host={cluster.hosts[0]}", size=6) as url:

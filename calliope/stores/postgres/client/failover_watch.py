@@ -1,6 +1,6 @@
 """`FailoverWatch`: lets a view or a relay follow a failover, with any driver and any way to connect.
 
-`calliope/stores/postgres/client/following.py` has the mechanism. An idle connection is replaced before its next use. A
+`following.py` has the mechanism. An idle connection is replaced before its next use. A
 silent one is ended: the driver sees an ordinary lost connection, so the view or the relay connects again.
 """
 
@@ -16,13 +16,19 @@ from typing import Any
 
 import anyio
 
-from calliope.domain.outbox.postgres import AwaitedConnection, PlainConnection, Waiting, postgres_connector, server_of
 from calliope.stores.postgres.client import takeover
 from calliope.stores.postgres.client.drivers import Route, end_connection
 from calliope.stores.postgres.client.following import CONNECT_SECONDS, POLL_SECONDS, Follower, Place
 from calliope.stores.postgres.client.hosts import Host
 from calliope.stores.postgres.client.lent import address_of, connect_like, connector_beside_pool, is_instance
 from calliope.stores.postgres.client.loans import may_be_reused
+from calliope.stores.postgres.client.plain import (
+    AwaitedConnection,
+    PlainConnection,
+    Waiting,
+    postgres_connector,
+    server_of,
+)
 from calliope.stores.postgres.client.probes import Answer, answer_after, ask_in_thread
 from calliope.stores.postgres.client.takeover import TIMELINE, Server
 

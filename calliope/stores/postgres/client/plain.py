@@ -1,4 +1,4 @@
-"""The relay's connection to PostgreSQL, with each of the drivers. Each statement commits by itself."""
+"""A connection outside any pool, for a relay or a watch, with each driver. Each statement commits by itself."""
 
 import re
 import threading

@@ -1,4 +1,4 @@
-"""`Permits`: limits how many commands are delivered at the same time.
+"""`DeliveryPermits`: limits how many commands are delivered at the same time.
 
 A command keeps its permit while it waits for a service, so that an outage does not start ever more attempts. A command
 that waits for a file gives its permit back, because the other commands do not need that file.
@@ -10,7 +10,7 @@ Invariant: commands that try a missing file again hold at most half of the permi
 import anyio
 
 
-class Permits:
+class DeliveryPermits:
     """The permits of one run of a receptor or process manager.
 
     Args:
@@ -28,7 +28,7 @@ class Permits:
 
 
 class Permit:
-    """Allows one delivery at a time. Use `Permits.acquire` to get one."""
+    """Allows one delivery at a time. Use `DeliveryPermits.acquire` to get one."""
 
     def __init__(self, all_permits: anyio.Semaphore, for_missing_files: anyio.Semaphore) -> None:
         self._needed_again = (for_missing_files, all_permits)

@@ -18,7 +18,7 @@ import anyio
 
 from calliope.stores.postgres.client import takeover
 from calliope.stores.postgres.client.drivers import Route, end_connection
-from calliope.stores.postgres.client.following import CONNECT_SECONDS, POLL_SECONDS, Follower, Place
+from calliope.stores.postgres.client.following import CONNECT_SECONDS, POLL_SECONDS, Place, PrimaryTracker
 from calliope.stores.postgres.client.hosts import Host
 from calliope.stores.postgres.client.lent import address_of, connect_like, connector_beside_pool, is_instance
 from calliope.stores.postgres.client.loans import may_be_reused
@@ -55,7 +55,7 @@ class FailoverWatch:
         self._database = database
         self._route = Route.to(database) if isinstance(database, str) else None
         settings = address_of(database) if self._route is None else self._route.settings
-        self._follower = Follower(Place.of(settings) if settings else Place(id(database)), self._ask)
+        self._tracker = PrimaryTracker(Place.of(settings) if settings else Place(id(database)), self._ask)
         self._connect_beside_pool: Callable[[], Any] | None = None
         self._looking = anyio.Lock()
         self._looked_at = -math.inf
@@ -66,14 +66,14 @@ class FailoverWatch:
         return postgres_connector(self._database)()
 
     def reached(self, driver: Any, server: Server, opened_at: float | None) -> None:
-        """Note the server of a driver's connection before its first use; see `Follower.reached`."""
+        """Note the server of a driver's connection before its first use; see `PrimaryTracker.reached`."""
         self._connect_beside_pool = connector_beside_pool(driver)
-        self._follower.reached(server, None if may_be_reused(driver) else opened_at)
+        self._tracker.reached(server, None if may_be_reused(driver) else opened_at)
 
     async def is_left_behind(self, driver: Any, server: Server) -> bool:
         """Return whether an idle connection leads to a replaced primary. Call this before each use."""
         await self._wait_for_answer(Waiting(driver, server), None)
-        return self._follower.is_replaced(server, driver)
+        return self._tracker.is_replaced(server, driver)
 
     async def watch(self, waiting: Callable[[], Waiting | None]) -> None:
         """End a connection if its primary is replaced. Start this after `SUSPECT_SECONDS`; cancel it at the answer.
@@ -91,7 +91,7 @@ class FailoverWatch:
             if silent is None:
                 continue
             await self._wait_for_answer(silent, silent_since)
-            found = self._follower.successor(silent.server)
+            found = self._tracker.successor(silent.server)
             # A pooler may have moved this connection long ago. So a slow statement on the new primary may be ours.
             if found is not None and found.is_pooled and silent.server and await self._may_run_there(silent_since):
                 continue
@@ -100,7 +100,7 @@ class FailoverWatch:
 
     async def _wait_for_answer(self, waiting: Waiting, since: float | None) -> None:
         # Any thread or event loop may bring the answer, so no event of anyio can announce it.
-        while self._follower.is_pending(waiting.server, waiting.connection, since):  # noqa: ASYNC110
+        while self._tracker.is_pending(waiting.server, waiting.connection, since):  # noqa: ASYNC110
             await anyio.sleep(POLL_SECONDS if since is None else _SILENT_POLL_SECONDS)
 
     def _ask(self, host: Host | None) -> Future[Answer]:

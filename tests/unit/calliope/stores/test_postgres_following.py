@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from calliope.stores.postgres.client import following, hosts, takeover
-from calliope.stores.postgres.client.following import Follower, Place
+from calliope.stores.postgres.client.following import Place, PrimaryTracker
 from calliope.stores.postgres.client.takeover import Server
 
 OLD = Server("1", is_standby=False, is_pooled=False, timeline=1)
@@ -23,8 +23,8 @@ class World:
     def __init__(self) -> None:
         self.now, self.asked = 100.0, list[Future[Server | None]]()
 
-    def part(self, settings, server) -> Follower:
-        part = Follower(Place.of(settings), lambda _: self.asked.append(Future()) or self.asked[-1])
+    def part(self, settings, server) -> PrimaryTracker:
+        part = PrimaryTracker(Place.of(settings), lambda _: self.asked.append(Future()) or self.asked[-1])
         part.reached(server, self.now)
         return part
 

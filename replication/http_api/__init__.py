@@ -13,6 +13,9 @@ GET     /members                         the replicas of the cluster: state, add
 DELETE  /members/{replica}               remove a replica permanently
 POST    /peers                           connect to another node as well                                    ?address=
 DELETE  /peers                           stop connecting to an address                                      ?address=
+GET     /homes                           the followers that have a home
+POST    /take-over                       let a follower go on at this replica                 {"follower", "resume"}
+GET     /held                            wait until all members hold what this replica holds                ?timeout=
 GET     /keys                            a page of the keys                             ?prefix= &after= &limit=
 GET     /keys/{key}                      the key's value                  ?type= &replicas= &timeout= &version=
 POST    /keys/{key}                      apply an operation   {"type", "method", "arguments", "observed", "replicas"}

@@ -19,7 +19,7 @@ USES = {
 STREAMS = {
     "flat_map": (lambda f: NUMBERS.flat_map(f).run_collect(), range),
     "flat_map_merge": (lambda f: NUMBERS.flat_map_merge(f, 1).run_collect(), range),
-    "recover": (lambda f: Source.failed(OSError("ab")).recover(f).run_collect(), str),
+    "recover": (lambda f: Source.failed(OSError("ab")).recover(f).run_collect(), lambda error: [str(error)]),
     "defer": (lambda f: Source.defer(f).run_collect(), lambda: NUMBERS),
 }
 

@@ -15,7 +15,7 @@ RegisterChange = Callable[[LWWMap[str, Any]], None]
 
 
 class ExpiryChange(NamedTuple):
-    """What happens to the expiry time of a key. `Expiring` makes these.
+    """What happens to the expiry time of a key. `ExpiryWrites` makes these.
 
     Attributes:
         register: the hidden key that holds the time.

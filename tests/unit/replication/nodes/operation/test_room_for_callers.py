@@ -101,7 +101,7 @@ async def test_other_tasks_run_while_the_expired_keys_that_wait_are_checked(clus
     a = await without_its_other_member(cluster)
     await count_all(a, expires_after=30)
     await anyio.sleep(60)
-    evidence, stretches = a.replicator._machinery._expiring._evidence, [0]
+    evidence, stretches = a.replicator._machinery._expiring._writes.evidence, [0]
 
     def counting(*arguments):
         if not stretches[-1]:
@@ -109,6 +109,6 @@ async def test_other_tasks_run_while_the_expired_keys_that_wait_are_checked(clus
         stretches[-1] += 1
         return evidence(*arguments)
 
-    a.replicator._machinery._expiring._evidence = counting
+    a.replicator._machinery._expiring._writes.evidence = counting
     await anyio.sleep(expiring.RETRY_SECONDS)
     assert max(stretches) <= expiring.AT_ONCE_MAX < sum(stretches)

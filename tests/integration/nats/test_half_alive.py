@@ -2,13 +2,13 @@
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
 
 from calliope import Journal, StorageError
-from calliope.stores.nats.client import connection
 from tests.helpers.nats import OwnCluster, OwnServer, new_journal, own_cluster, own_server, url_of_journal
 from tests.helpers.ports import reserved_port
 from tests.helpers.switchboard import switchboard
@@ -106,7 +106,7 @@ async def test_a_copy_that_was_added_later_does_not_decide_where_a_stream_ends(c
 @pytest.mark.parametrize("sickness", ["hangs", "is down", "has no JetStream"])
 async def test_opening_tries_each_server(running, sickness, monkeypatch):
     # The last server of the list is tried first.
-    monkeypatch.setattr(connection, "deque", lambda servers, make=connection.deque: make(sorted(servers, key=is_sick)))
+    monkeypatch.setattr("calliope.stores.nats.client.servers.deque", lambda urls: deque(sorted(urls, key=is_sick)))
     with own_server(jetstream=None) as sick:
 
         def is_sick(server: str) -> bool:

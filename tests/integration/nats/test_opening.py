@@ -121,7 +121,7 @@ async def test_a_server_that_is_too_old_is_refused() -> None:
 
 async def test_a_server_that_is_too_old_for_nodes_is_refused_for_them_alone(url: str) -> None:
     store = await NatsStore.open(url)
-    store._connection._version = (2, 12, 0)
+    store._connection._servers._version = (2, 12, 0)
     with pytest.raises(JournalFormatError, match=r"is a NATS server 2\.12\.0; the journal of a node needs 2\.12\.1"):
         async with store.held():
             pass

@@ -48,9 +48,16 @@ async def deliver(to, command, *, command_id):
 
 
 async def problems(journal):
-    assert await check_code(journal, Asked | Overdue | Ship)
-    assert await check_code(journal, Asked)
-    return (await check_code(journal, Asked, *NEXT)).problems
+    whole, partial = await check_code(journal, Asked | Overdue | Ship), await check_code(journal, Asked)
+    assert whole
+    assert whole.unchecked_types == []
+    assert partial  # the program may have the other classes, and only not name them
+    assert (await check_code(journal, Asked, ignore_unknown=["Overdue", "Ship"])).unchecked_types == []
+    found = (await check_code(journal, Asked, *NEXT)).problems
+    for name, problem in zip(partial.unchecked_types, found, strict=True):  # it names each type that matters
+        assert name in problem
+        assert f"@event({name!r})" in repr(partial)
+    return found
 
 
 @pytest.mark.parametrize(

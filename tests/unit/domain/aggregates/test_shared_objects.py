@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 import attrs
 import msgspec
@@ -141,12 +141,37 @@ def test_an_earlier_reader_ignores_the_marks_of_a_class():
     assert msgspec.msgpack.decode(payload[15:], type=Order) == order
 
 
+class InStrictModel(pydantic.BaseModel, extra="forbid"):
+    first: list[int]
+    second: list[int]
+
+
+@pytest.mark.parametrize("state_type", [dict, dict[str, Any], InStrictModel])
+def test_an_earlier_reader_overlooks_the_marks_of_an_untyped_dict_and_a_strict_model(state_type):
+    plain = {"first": (shared := [1]), "second": shared}
+    state = InStrictModel.model_construct(**plain) if state_type is InStrictModel else plain
+    payload = encoded_state(state, 2, state_type, is_evolved=True)
+    assert list(msgspec.msgpack.decode(payload[15:]).items()) == list(plain.items())
+    loaded = dict(decoded_state(payload, state_type, stored_type_of(type(state)), 2))
+    assert loaded == plain
+    assert loaded["first"] is loaded["second"]
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_a_dict_with_a_32_bit_length_of_its_own_is_loaded(is_shared):
+    state = {"first": (inner := [1]), "second": inner if is_shared else [1]} | {str(n): n for n in range(2**16)}
+    loaded = reloaded(state, dict[str, Any])
+    assert (loaded["first"] is loaded["second"]) is is_shared
+
+
 @for_each_sample("shared-objects-1.json")
 def test_the_stored_sample_is_joined(sample):
     stored = {name: bytes.fromhex(text) for name, text in json.loads(sample.read_text()).items()}
     order = decoded_state(stored["class"], Order, stored_type_of(Order), 1)
     assert order.lines[0] is order.by_name["tea"]
     first, second = decoded_state(stored["list"], list[Line], stored_type_of(list), 1)
+    assert first is second
+    first, second = decoded_state(stored["dict"], dict, stored_type_of(dict), 1).values()
     assert first is second
 
 

@@ -4,8 +4,9 @@ All workers compute the same reactions, and the first commit counts. But each la
 a worker that has lost a race *stands by*: it waits a moment before the next records, and then reads what the winner has
 made of them. This is only a hint, like a `Crew`. It needs no notes, so a dead winner delays only one chunk.
 
-The writer of a reaction delivers its commands. So all workers race while more commands are slow than one of them may
-deliver at once. A single slow command must not end the standby: races slow all writes down, and would never end.
+The writer of a reaction delivers its commands. So all workers race while a command is slow or parked: the winner may be
+full, or be the one worker that cannot reach a service. A command counts as slow only after seconds, because races slow
+all writes down, and would otherwise never end.
 
 Invariant: the worker that has recorded the latest reaction does not stand by.
 """
@@ -27,7 +28,7 @@ class Standby:
 
     Args:
         instance: the name of this worker.
-        is_needed: tells whether the other workers have more slow commands than one of them delivers at once.
+        is_needed: tells whether the other workers may be in trouble.
         clock: measures the wait.
         stop: ends the wait.
     """

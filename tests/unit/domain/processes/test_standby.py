@@ -21,9 +21,11 @@ class Billing:
     """Eight workers that bill each order. `billed` has the worker and the delay of each bill."""
 
     def __init__(self, fleet, seconds: float = 0, **options) -> None:
-        self.fleet, self.billed = fleet, []
+        self.fleet, self.billed, self.errors = fleet, [], {}
 
         async def deliver(to, command, *, command_id):
+            if worker_name.get() in self.errors:
+                raise self.errors[worker_name.get()]
             self.billed.append((worker_name.get(), time.time() - command.at))
             await asyncio.sleep(seconds)
 
@@ -69,3 +71,13 @@ async def test_slow_deliveries_spread_over_the_workers(fleet):
     assert len(billing.billed) == 100
     assert len({worker for worker, _ in billing.billed}) >= 4
     assert max(delay for _, delay in billing.billed) < 45  # a lone worker would begin the last one after 90 seconds
+
+
+@pytest.mark.parametrize("error", [ConnectionRefusedError, KeyError], ids=["it waits", "it parks"])
+@with_fleet
+async def test_a_winner_whose_deliveries_fail_does_not_get_all_commands(fleet, error):
+    await (billing := Billing(fleet, attempts=1)).order("a", "b")
+    billing.errors[billing.billed[-1][0]] = error
+    await billing.order(*map(str, range(20)))
+
+    assert billing.billed[2:]  # the races decide how many, and this fleet favours the last winner

@@ -54,6 +54,28 @@ def test_a_word_is_composed_while_another_window_types(server):
             expect(area).to_have_value("xxx|日本!")
 
 
+def test_undo_takes_back_only_the_own_text_after_another_window_has_typed(server):
+    with opened_page(server.url, PATIENCE_SECONDS) as ada:
+        bob = ada.context.browser.new_page()
+        bob.goto(server.url)
+        areas = [connected(ada), connected(bob)]
+
+        def both_show(text: str) -> None:
+            for area in areas:
+                expect(area).to_have_value(text)
+
+        ada.keyboard.insert_text("Ada")
+        both_show("Ada")
+        bob.keyboard.press("Home")
+        bob.keyboard.insert_text("Bob ")
+        both_show("Bob Ada")
+        for keys, text in (("z", "Bob "), ("z", "Bob "), ("Shift+Z", "Bob Ada"), ("z", "Bob "), ("y", "Bob Ada")):
+            ada.keyboard.press(f"Control+{keys}")
+            both_show(text)
+        ada.keyboard.insert_text("!")  # the cursor is behind the restored text
+        both_show("Bob Ada!")
+
+
 def test_leaving_needs_a_confirmation_only_while_text_is_not_saved(server):
     with opened_page(server.url, PATIENCE_SECONDS) as page:
         area, asked = connected(page), []

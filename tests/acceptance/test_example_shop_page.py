@@ -1,6 +1,7 @@
 """The page of `examples/shop` in a real browser, with clicks as a user makes them."""
 
 from collections.abc import Iterator
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
@@ -55,6 +56,24 @@ def test_a_user_clicks_through_an_order(page):
     shows(page, "headquarters", "status", "completed")
     expect(page.locator("#orders li").first).to_have_text("Ada, 188.30: completed")
     expect(page.locator("#documents a")).to_have_count(4)
+
+
+def test_a_phone_shows_a_readable_page_with_its_local_time(shop):
+    phone = {
+        "viewport": {"width": 360, "height": 700},
+        "is_mobile": True,
+        "locale": "de-DE",
+        "timezone_id": "Asia/Tokyo",
+    }
+    with opened_page(shop.addresses["headquarters"], HUNG_SECONDS, **phone) as page:
+        place(page, "Edsger")
+        shows(page, "invoicing", "amount", "188.30")
+        invoice = page.request.get(f"{shop.addresses['invoicing']}/invoices/invoice-{page.url.partition('#')[2]}")
+        due = datetime.fromisoformat(invoice.json()["pay_until"]).astimezone(timezone(timedelta(hours=9)))
+        shows(page, "invoicing", "pay_until", f"{due:%d.%m.%Y, %H:%M:%S}")
+        assert page.evaluate("[innerWidth, document.documentElement.scrollWidth]") == [360, 360]
+        page.get_by_role("heading", name="The shop").scroll_into_view_if_needed()
+        expect(page.get_by_role("status")).to_be_in_viewport()
 
 
 def test_a_user_sees_why_a_command_is_rejected(page):

@@ -223,7 +223,8 @@ def test_the_overview_shows_what_runs_and_what_is_stuck(page, program, monkeypat
     expect(page.locator("header")).to_contain_text("memory://")
     expect(page.locator(".tile").nth(1)).to_contain_text("1 of 4")
     expect(page.locator(".tile").nth(3)).to_contain_text("1 parked event")
-    rows = ["sales.*1 parked.*1 worker", *(f"{name}.*No worker runs it" for name in ("pay", "office", "reminders"))]
+    idle = ("office.*1 failed job", "pay", "reminders")
+    rows = ["sales.*1 parked.*1 worker", *(f"{name}.*No worker runs it" for name in idle)]
     expect(page.locator("tbody tr")).to_have_text([re.compile(row, re.DOTALL) for row in rows])
     for _ in range(6):
         post(page, program, "/streams/new/events", type="<b>Joined</b>", data={})

@@ -5,6 +5,7 @@ import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field
+from datetime import UTC, timedelta
 from typing import Any
 
 import anyio
@@ -15,12 +16,15 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from calliope import Journal
 from calliope.domain import (
     AtLeastOnce,
+    Every,
     InMemory,
     JournalOffsets,
     Process,
     ProcessManager,
     Projection,
+    Scheduler,
     Send,
+    SetDeadline,
     SqlView,
 )
 from replication.http_api.page.settings import PageSettings
@@ -29,7 +33,7 @@ from tests.acceptance.browser import expect, opened_page, selected_text
 
 pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed without root
 
-PATIENCE_SECONDS = 20.0
+PATIENCE_SECONDS = 60.0
 
 
 @dataclass(frozen=True)
@@ -212,3 +216,64 @@ def test_events_are_concurrent_with_those_on_other_pages(site, page):
     site.open("stream?id=room")
     expect(main).to_contain_text("None of these events are concurrent.")
     expect(marked).to_have_count(0)
+
+
+def test_a_job_counts_as_stuck_until_a_run_succeeds(site, page):
+    has_printer = threading.Event()
+
+    async def send(run: Any) -> None:
+        if not has_printer.is_set():
+            raise OSError("<b>no printer</b>")
+
+    scheduler = Scheduler(site.journal, "office", {"send": send}, attempts=1)
+    site.loop.call(scheduler.schedule, "report", "send", Every(timedelta(seconds=1)))
+    site.run(scheduler.running())
+    site.open("overview")
+    row, stuck = page.get_by_role("row", name="office Scheduler"), page.get_by_role("link", name="Stuck")
+    expect(stuck).to_contain_text("Stuck 1 1 failed job")
+    expect(row).to_contain_text("1 failed job")
+    stuck.click()
+    expect(page.get_by_role("region", name="Failed jobs")).to_contain_text("OSError: <b>no printer</b>")
+    has_printer.set()
+    expect(row).to_contain_text("Running")
+
+
+@pytest.mark.parametrize("backlog", [0, 10_000])
+def test_an_event_links_to_its_process_and_a_deadline_to_where_it_was_set(site, page, backlog):
+    position = site.order("order-17")
+    for _ in range(backlog // 1000):
+        site.loop.call(site.journal.event_stream("bills", Bill).persist, [Bill()] * 1000)
+    start_billing(site, SetDeadline("payment", Overdue(), after=timedelta(milliseconds=1)))
+    site.open(f"event/{position}")
+    page.locator("dl").get_by_role("link", name="pay:17", exact=True).click()
+    page.get_by_role("listitem").filter(has_text="Reached the deadline").get_by_role("link").click()
+    cause = page.locator("dd", has_text="calliope.process.deadline-set in")
+    cause.get_by_role("link").first.click()
+    expect(page.get_by_role("heading", level=1)).to_contain_text("deadline-set")
+    expect(page.locator("td[data-name=Type]")).to_have_text(["calliope.process.deadline-reached"])
+
+
+def test_a_search_includes_its_last_minute_and_its_fields_match_its_results(site, page):
+    minute = site.loop.call(site.journal.event_stream("order-1", Ordered).persist, Ordered("lamp")).records[0].timestamp
+    site.open("events")
+    streams, search = page.locator("td[data-name=Stream]"), page.get_by_role("button", name="Search")
+    for time, found in ((minute - timedelta(minutes=1), []), (minute, ["order-1"])):
+        for label in ("From", "Until"):
+            page.get_by_label(label).fill(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M}")
+        search.click()
+        expect(streams).to_have_text(found)
+
+    for view, label in (("Events", "Type"), ("Streams", "Id begins with")):
+        link, field = page.locator("nav").get_by_role("link", name=view), page.get_by_label(label)
+        if view != "Events":
+            link.click()
+        for _ in range(2):  # for the events, first with another address, then with the same one
+            field.fill("unsent")
+            link.click()
+            expect(field).to_have_value("")
+
+    site.open("events")
+    page.get_by_label("Tag").fill("half a wo")
+    site.order("order-2")
+    expect(streams).to_have_text(["order-2", "order-1"])
+    expect(page.get_by_label("Tag")).to_have_value("half a wo")  # an update keeps what the reader types

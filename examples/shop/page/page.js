@@ -106,6 +106,11 @@ function write(parent, kind, text) {
 
 const lineText = (line) => `${line.quantity} × ${line.product} at ${line.price}`;
 
+function fieldText(name, value) {
+  if (name === "pay_until") return new Date(value).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
+  return Array.isArray(value) ? value.map(lineText).join(", ") : String(value ?? "");
+}
+
 async function showBox(part) {
   const uuid = order, answer = uuid ? await answerTo(address(part, uuid)) : { status: 404 };
   const isAnswered = [200, 404].includes(answer?.status);
@@ -114,7 +119,7 @@ async function showBox(part) {
   const fields = answer.status === 200 ? Object.entries(answer.content) : [];
   update(document.querySelector(`#${part} dl`), "div", fields.map(([name, value]) => [name, (row) => {
     write(row, "dt", name.replace("_", " "));
-    write(row, "dd", Array.isArray(value) ? value.map(lineText).join(", ") : String(value ?? "")).dataset.name = name;
+    write(row, "dd", fieldText(name, value)).dataset.name = name;
   }]));
 }
 

@@ -13,7 +13,7 @@ from calliope.inspection.activity import activity_of
 from calliope.inspection.application_streams import application_streams
 from calliope.inspection.concurrency import outside_of, writer_of
 from calliope.inspection.newest import newest_of_stream, newest_records
-from calliope.inspection.related import neighbours_of, record_at, related_records
+from calliope.inspection.related import NEAR_EVENTS, neighbours_of, record_at, related_records
 from calliope.inspection.search import Widened, begins_a_stream, streams_containing, widened
 from calliope.stores.protocol import StreamSummary
 from calliope.streams.selecting import selection_of
@@ -135,6 +135,7 @@ async def show_event(request: web.Request) -> web.Response:
             "event": record_as_json(record),
             "cause": None if cause is None else record_as_json(cause),
             "effects": [record_as_json(effect) for effect in related.effects if rights.covers(effect.stream_id)],
+            "searched": None if related.is_complete else NEAR_EVENTS,
             "neighbours": neighbours._asdict(),
             "states": await states_around(journal, request.app[SETTINGS].aggregates, record),
         }

@@ -11,9 +11,11 @@ from calliope.domain.parked import ParkedEvents
 from calliope.domain.projections.reports import Disorder
 from calliope.domain.reacting.parked import Parked
 from calliope.inspection.failing_commands import Failure
+from calliope.inspection.failing_jobs import failing_jobs
 from calliope.inspection.followers import Follower, followers_of, request_rebuild
 from calliope.inspection.jobs import (
     JOBS_MAX,
+    EndedRun,
     ExtraRuns,
     KnownJob,
     extra_runs_of,
@@ -79,7 +81,8 @@ async def show_followers(request: web.Request) -> web.Response:
     journal = request.app[JOURNAL]
     found = await followers_of(journal, request.app[LAG_SEARCH])
     failures = await request.app[FAILING_COMMANDS].added_to([parked for each in found for parked in each.parked])
-    followers = [_follower_as_json(each, failures) for each in found]
+    failed_runs = await failing_jobs(journal)
+    followers = [_follower_as_json(each, failures, failed_runs) for each in found]
     now = datetime_of(journal.now()).isoformat()  # the clock of the browser may be wrong
     erasures = msgspec.to_builtins(await unfinished(journal, request.app.get(NODE)))
     return answer({"head": await journal.head(), "now": now, "followers": followers, "erasures": erasures})
@@ -175,7 +178,7 @@ def _in_words(schedule: Schedule) -> str:
             return f"once at {time.isoformat()}"
 
 
-def _follower_as_json(follower: Follower, all_failures: list[Failure]) -> dict[str, Any]:
+def _follower_as_json(follower: Follower, all_failures: list[Failure], failed_runs: list[EndedRun]) -> dict[str, Any]:
     failures = [each for each in all_failures if each.parked.follower == f"{follower.kind}:{follower.name}"]
     return {
         "kind": follower.kind,
@@ -197,6 +200,9 @@ def _follower_as_json(follower: Follower, all_failures: list[Failure]) -> dict[s
             for each in failures[:PARKED_MAX]
         ],
         "parked_count": len(failures),
+        "failing_jobs": msgspec.to_builtins(
+            [run for run in failed_runs if (follower.kind, follower.name) == ("job", run.scheduler)]
+        ),
     }
 
 

@@ -1,9 +1,9 @@
-// Asks the node for data. If the node needs a token, it is in the page's address, or the user enters it once for each tab.
+// Asks the node for data, with the token of this tab if it has one.
+
+import { currentToken, noteAccepted } from "./token.js";
 
 /** Where the API is. A proxy or an application may have put it under any path. */
 const ROOT = new URL("../../", import.meta.url);
-
-const KEY = `calliope-token${ROOT.pathname.slice(0, -1)}`; // nodes under other paths have other tokens
 
 /** After this time without an answer, a page says that it may be out of date. The request goes on. */
 const LATE_SECONDS = 5;
@@ -17,22 +17,8 @@ const UNCONFIRMED = "The server has not confirmed this change. Check whether it 
 
 export class TokenNeeded extends Error {}
 
-export function keepToken(token) {
-  sessionStorage.setItem(KEY, token);
-}
-
-/** Keep the token of an address that a command has printed, and remove it from the address bar and the tab's history. */
-export function takeTokenFromAddress() {
-  const token = location.hash.match(/^#token=([\w-]+)$/)?.[1];
-  if (!token) return;
-  keepToken(token);
-  history.replaceState(null, "", location.pathname + location.search);
-}
-
-export const hasToken = () => Boolean(sessionStorage.getItem(KEY));
-
 function headers() {
-  const token = sessionStorage.getItem(KEY);
+  const token = currentToken();
   try {
     return new Headers(token ? { Authorization: `Bearer ${token}` } : {});
   } catch {
@@ -48,6 +34,7 @@ function exact(key, value, context) {
 
 /** Return the server's answer. `unanswered` is the error if there is none, or only one of a proxy. */
 async function answerTo(url, options, unanswered) {
+  const token = currentToken();
   let response, text;
   try {
     response = await fetch(new URL(`.${url}`, ROOT), { ...options, signal: AbortSignal.timeout(REQUEST_SECONDS * 1000) });
@@ -58,8 +45,9 @@ async function answerTo(url, options, unanswered) {
   if (response.status === 401) throw new TokenNeeded("This node needs a token.");
   const isJson = response.headers.get("Content-Type")?.includes("json"); // a proxy answers in HTML
   if (!isJson) throw new Error(`${unanswered} (A proxy answered with the status ${response.status}.)`);
-  if (response.ok) return JSON.parse(text, exact);
-  throw new Error(JSON.parse(text).error || `The server answered ${response.status}.`);
+  if (!response.ok) throw new Error(JSON.parse(text).error || `The server answered ${response.status}.`);
+  noteAccepted(token);
+  return JSON.parse(text, exact);
 }
 
 /** Return the result of some work, and call `onLate` if the work takes so long that the reader should know. */

@@ -15,11 +15,14 @@ const FIELDS = [
 ];
 
 /** Return the time of a field in UTC, within the years that the server knows. A field accepts years of up to six digits. */
-function utc(local) {
+function utc(local, laterMilliseconds = 0) {
   if (!local) return "";
-  const moment = /^\d{5}/.test(local) ? Infinity : new Date(local).getTime();
+  const moment = /^\d{5}/.test(local) ? Infinity : new Date(local).getTime() + laterMilliseconds;
   return Number.isNaN(moment) ? local : new Date(Math.min(Math.max(moment, 0), Date.UTC(9999, 11, 31))).toISOString();
 }
+
+/** The server leaves out the time `until`, but a reader means to include that minute. */
+const MINUTE_MILLISECONDS = 60_000;
 
 const WIDENED = {
   stream: (text) => `Searching for “${text}” anywhere in the id of the stream, and as the id of an event.`,
@@ -27,7 +30,7 @@ const WIDENED = {
   tag: (text) => `Searching for “${text}” anywhere in the tags.`,
 };
 
-const ownSwitch = (things, isOn) => html`<label class="choice"><input name="own" type="checkbox" value="1" .checked=${isOn}
+const ownSwitch = (things, isOn) => html`<label class="choice"><input name="own" type="checkbox" value="1" ?checked=${isOn}
   @change=${(event) => event.target.form.requestSubmit()}>Calliope's own ${things}</label>`;
 
 function searched(event) {
@@ -37,13 +40,13 @@ function searched(event) {
 /** The newest events, or those that match a search. */
 export async function allEvents(parameters, page) {
   const asked = Object.fromEntries(parameters);
-  const query = { ...asked, prefix: "", stream: asked.prefix, since: utc(asked.since), until: utc(asked.until) };
+  const query = { ...asked, prefix: "", stream: asked.prefix, since: utc(asked.since), until: utc(asked.until, MINUTE_MILLISECONDS) };
   const answer = await ask("/ui/data/events", { ...query, widen: 1 });
   const older = new URLSearchParams({ ...asked, before: answer.next });
   const none = answer.next ? "No matching event was found so far. Choose Older events to continue the search." : "No event matches.";
   return html`<h1>Events</h1>
     <form @submit=${searched}>
-      ${FIELDS.map(([name, label, type]) => html`<label>${label}<input name=${name} type=${type} .value=${asked[name] ?? ""}></label>`)}
+      ${FIELDS.map(([name, label, type]) => html`<label>${label}<input name=${name} type=${type} value=${asked[name] ?? ""}></label>`)}
       ${ownSwitch("events", "own" in asked)}
       <button class="primary">Search</button>
     </form>
@@ -54,7 +57,7 @@ export async function allEvents(parameters, page) {
 
 /** One event: its data, what caused it, what it caused, and the state of its aggregate. */
 export async function oneEvent(position) {
-  const { event, cause, effects, states, neighbours } = await ask(`/ui/data/events/${position}`, { hide_own: 1 });
+  const { event, cause, effects, searched, states, neighbours } = await ask(`/ui/data/events/${position}`, { hide_own: 1 });
   const processes = [...new Set([cause, event, ...effects].filter((each) => each && isStep(each)).map((each) => each.stream_id))];
   return html`<div class="heading"><h1>${event.type} <span class="quiet">at position ${event.position}</span></h1>
       <div class="steps">${step(neighbours.previous, "← Previous event")}${step(neighbours.next, "Next event →")}</div></div>
@@ -71,7 +74,8 @@ export async function oneEvent(position) {
     ${Object.keys(event.metadata).length ? html`<h2>Metadata</h2><pre>${highlighted(json(event.metadata))}</pre>` : nothing}
     ${states ? aggregate(states) : nothing}
     <h2>What it caused</h2>
-    ${events(effects, { empty: "No later event names this one as its cause." })}`;
+    ${events(effects, { empty: searched ? "No effect was found." : "No later event names this one as its cause." })}
+    ${searched ? html`<p class="quiet">Only the next ${searched.toLocaleString()} events were searched, and the steps of processes.</p>` : nothing}`;
 }
 
 const step = (position, text) => (position === null ? html`<span aria-disabled="true">${text}</span>` : html`<a href="#/event/${position}">${text}</a>`);
@@ -98,7 +102,7 @@ export async function allStreams(parameters) {
     location.hash = address("streams", entered(event));
   };
   return html`<h1>Streams</h1>
-    <form @submit=${find}><label>Id begins with<input name="prefix" .value=${prefix}></label>
+    <form @submit=${find}><label>Id begins with<input name="prefix" value=${prefix}></label>
       ${ownSwitch("streams", Boolean(own))}<button class="primary">Search</button></form>
     ${answer.is_widened ? html`<p class="quiet">Searching for “${prefix}” anywhere in the id.</p>` : nothing}
     ${table(

@@ -35,6 +35,7 @@ export async function followers(page) {
         leaves the event out for ever.</p>
       ${parked.map((each) => parkedEvent(each, page, retriedBefore.has(keyOf(each))))}` : html`<p>No event is parked.</p>`}
     ${page.parked > parked.length ? html`<p>These are ${parked.length} of ${page.parked} parked events. <code>calliope parked</code> lists all.</p>` : nothing}
+    ${failingJobs(found.flatMap((follower) => follower.failing_jobs))}
     <h2>Progress</h2>
     ${table(
       [
@@ -93,6 +94,13 @@ function unfinishedErasures(erasures) {
       ],
       rows,
     )}</section>`;
+}
+
+function failingJobs(runs) {
+  if (!runs.length) return nothing;
+  return html`<section aria-label="Failed jobs"><h2 class="bad">Failed jobs</h2>
+    <p>The last run of these jobs has failed.</p>
+    ${table([["Job", (run) => `${run.scheduler}: ${run.job_id}`], ["Ended", (run) => time(run.ended)], ["Error", (run) => run.error]], runs)}</section>`;
 }
 
 function rebuilding(projection, page) {

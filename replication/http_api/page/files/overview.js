@@ -25,6 +25,7 @@ function tiles(activity, found, outboxes, now, page) {
   const reasons = [
     [page.parked, "parked event"],
     [parkedRows(outboxes), "parked outbox row"],
+    [found.flatMap((each) => each.failing_jobs).length, "failed job"],
     [found.filter((each) => each.rebuild_error).length, "failed rebuild"],
     [found.filter((each) => each.stays_disordered).length, "disordered view"],
     [page.failedErasures, "failed erasure"],

@@ -2,7 +2,7 @@
 // It polls. A browser opens at most six connections to a host, so with a feed in each tab, six tabs would block all others.
 
 import { html, nothing, render } from "./lit-html.js";
-import { LATE, TokenNeeded, ask, hasToken, keepToken, takeTokenFromAddress, watched } from "./data.js";
+import { LATE, TokenNeeded, ask, watched } from "./data.js";
 import { allEvents, allStreams, oneEvent, oneStream } from "./events.js";
 import { askFollowers, followers, jobs } from "./followers.js";
 import { overview } from "./overview.js";
@@ -10,6 +10,7 @@ import { address, entered } from "./parts.js";
 import { allProcesses, oneProcess } from "./processes.js";
 import { oneCollection, oneRecord, recordsAndKeys } from "./records.js";
 import { oneKey, replicas } from "./replicas.js";
+import { currentToken, keepToken, noteRefused, shareToken, takeTokenFromAddress } from "./token.js";
 
 const REFRESH_SECONDS = 2;
 
@@ -95,7 +96,7 @@ function draw() {
           <a href="#/${name}" aria-current=${name === current ? "page" : nothing}>${title}${name === "followers" && problems ? html`<span class="badge">${problems}</span>` : nothing}</a>`)}
         </nav>
         ${page.about ? identity(page.about) : nothing}
-        ${hasToken() && !needsToken && view !== "token" ? html`<a class="small" href=${address("token", { then: location.hash })}>Change token</a>` : nothing}</header>
+        ${currentToken() && !needsToken && view !== "token" ? html`<a class="small" href=${address("token", { then: location.hash })}>Change token</a>` : nothing}</header>
       <main class=${hasSearchFailed ? "no-results" : nothing}>
         ${page.problem ? html`<p class="notice problem" role="alert">${page.problem}</p>` : nothing}
         <div class="outcome" role="status" tabindex="-1">${page.outcome}
@@ -129,13 +130,13 @@ function notice() {
 /** Return the form for a token. `then` is the address to show with it. */
 function tokenForm(title, then) {
   const enter = (event) => {
-    keepToken((entered(event).token ?? "").replace(/^Authorization: Bearer /, ""));
+    keepToken(entered(event).token ?? "");
     page.parked = page.failedErasures = 0; // the new token may have no right to count them
     if (then === location.hash) show();
     else location.hash = then;
   };
   return html`<h1>${title}</h1>
-    <p>Open the address that the command printed at its last start, or enter the token from its file in <code>~/.calliope</code>.
+    <p>Open or paste the address that the command printed at its last start, or enter the token from its file in <code>~/.calliope</code>.
       If the command has <code>--http-token-file</code> or <code>--http-rights-file</code>, the token is in that file.
       For a space of a hub, <code>calliope hub token</code> makes one.</p>
     <form @submit=${enter}><label>Token<input name="token" type="password" autocomplete="off" required></label><button class="primary">Open</button></form>`;
@@ -174,7 +175,7 @@ async function load(number, isRefresh) {
   takeTokenFromAddress();
   const hash = location.hash, isNew = hash !== loaded.hash;
   let view = null, about = null, failure = null, here = place();
-  const wasReading = page.isReading;
+  const wasReading = page.isReading, fieldsBefore = fieldStates();
   page.isReading = false;
   if (isNew) page.outcome = nothing;
   try {
@@ -204,10 +205,20 @@ async function load(number, isRefresh) {
   needsToken = failure instanceof TokenNeeded;
   hasSearchFailed = Boolean(failure) && !needsToken && (isNew ? isSearch : hasSearchFailed);
   page.view = needsToken ? tokenForm("This node needs a token", hash) : view ?? earlier;
-  page.problem = needsToken ? (hasToken() ? "This token is wrong." : "") : described(failure);
+  page.problem = needsToken ? noteRefused() : described(failure);
   draw();
+  if ((isNew || !isRefresh) && !failure) resetFields(fieldsBefore);
   introduce(isNew && !isFirst);
   if (!needsToken && !["overview", "followers"].includes(here.view)) await countProblems(); // these count them themselves
+}
+
+const fieldStates = () => new Map([...document.querySelectorAll("main input")].map((field) => [field, `${field.checked} ${field.value}`]));
+
+/** Let the fields show the search whose results are shown. Keep what the reader has typed while these were loaded. */
+function resetFields(statesBefore) {
+  for (const [field, state] of fieldStates()) {
+    if (statesBefore.get(field) === state) Object.assign(field, { value: field.defaultValue, checked: field.defaultChecked });
+  }
 }
 
 /** Return what to say about a failure. If the page still shows the last answer, say that too. */
@@ -291,5 +302,7 @@ function selectNothingAfterControl(event) {
 document.body.replaceChildren();
 addEventListener("mousedown", selectNothingAfterControl);
 addEventListener("hashchange", () => show());
+addEventListener("click", ({ target }) => target.closest("a")?.href === location.href && show()); // this causes no "hashchange"
+shareToken(() => needsToken, show);
 document.addEventListener("visibilitychange", () => nextRefresh !== null && refresh()); // a hidden tab is not updated
 show();

@@ -47,7 +47,7 @@ export async function allProcesses(parameters, page) {
     ${isCut ? html`<p class="quiet">The list and its search have the newest ${answer.finished_limit.toLocaleString()} finished processes.
       Find older ones among <a href=${address("streams", { prefix: "calliope:process:" })}>their streams</a>.</p>` : nothing}
     ${answer.managers.length ? html`<h2>${STATES[asked.state]?.[1] ?? "All"} processes${asked.manager ? ` of ${asked.manager}` : ""}</h2>
-      <form @submit=${find}><label>Id contains<input name="id" .value=${asked.id ?? ""}></label><button class="primary">Search</button></form>
+      <form @submit=${find}><label>Id contains<input name="id" value=${asked.id ?? ""}></label><button class="primary">Search</button></form>
       ${table(
         [
           ["Process", (each) => html`${timelineLink(each.stream_id, each.process_id)}<br><span class="quiet small">${each.manager}</span>`, "title"],

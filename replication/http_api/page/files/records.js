@@ -41,7 +41,7 @@ export async function keyList(view, parameters, page) {
     location.hash = address(view, entered(event));
   };
   const valueOf = (each) => (each.fields ? Object.fromEntries(each.fields.map(({ name, value }) => [name, value])) : each.value);
-  return html`<form @submit=${find}><label>Key begins with<input name="prefix" .value=${prefix}></label><button class="primary">Search</button></form>
+  return html`<form @submit=${find}><label>Key begins with<input name="prefix" value=${prefix}></label><button class="primary">Search</button></form>
     ${table(
       [
         ["Key", (each) => (page.about.replica_id ? keyLink(each.key) : each.key), "title"],
@@ -91,7 +91,7 @@ export async function oneCollection(parameters) {
   const cell = (each, wanted) => each.fields?.filter((field) => field.name === wanted).map((field) => shown(field, { isBrief: true }));
   const title = (each) => html`${keyLink(each.key, each.key.slice(prefix.length))}${each.error ? html`<br>${failure(each)}` : nothing}`;
   return html`<h1>${name} <span class="quiet">collection</span></h1>
-    <form @submit=${find}><label>Id begins with<input name="prefix" size="38" .value=${id}></label><button class="primary">Search</button></form>
+    <form @submit=${find}><label>Id begins with<input name="prefix" size="38" value=${id}></label><button class="primary">Search</button></form>
     <div class="wide">${table(
       [["Id", title, "title mono"], ...names.slice(0, COLUMNS_MAX).map((wanted) => [wanted, (each) => cell(each, wanted)])],
       keys,

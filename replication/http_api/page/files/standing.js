@@ -13,11 +13,13 @@ export const waited = (follower, now) => (follower.waiting_since ? Math.max((new
 
 export const lags = (follower, now) => waited(follower, now) >= LAG_SECONDS;
 
-export const isStuck = (follower) => follower.parked_count > 0 || Boolean(follower.rebuild_error) || follower.stays_disordered;
+export const isStuck = (follower) =>
+  follower.parked_count > 0 || follower.failing_jobs.length > 0 || Boolean(follower.rebuild_error) || follower.stays_disordered;
 
 /** Return its state in a word or two, the most urgent one first. */
 export function state(follower, now) {
   if (follower.parked_count) return pill("bad", `${follower.parked_count.toLocaleString()} parked`);
+  if (follower.failing_jobs.length) return pill("bad", counted(follower.failing_jobs.length, "failed job"));
   if (follower.rebuild_error) return pill("bad", "Rebuild failed");
   if (follower.disorder) return pill(follower.stays_disordered ? "bad" : "warn", "Wrong order");
   if (follower.unserved) return pill("warn", follower.workers.length ? "Partly running" : "Not running");

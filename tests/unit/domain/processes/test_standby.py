@@ -17,6 +17,12 @@ class Ordered:
     at: float
 
 
+@dataclass(frozen=True)
+class GiftOrdered:
+    order: str
+    at: float
+
+
 class Billing:
     """Eight workers that bill each order. `billed` has the worker and the delay of each bill."""
 
@@ -29,14 +35,18 @@ class Billing:
             self.billed.append((worker_name.get(), time.time() - command.at))
             await asyncio.sleep(seconds)
 
-        process = Process(None, lambda record: record.data.order, lambda _, event: Send(event, to="bills"))
-        options |= {"events": Ordered, "commands": Ordered, "deliver": deliver}
-        fleet.start(lambda journal: ProcessManager(journal, "bills", process, **options).run(), *range(8))
+        self.options = options | {"events": Ordered, "commands": Ordered, "deliver": deliver}
+        self.start(*range(8))
 
-    async def order(self, *orders: str, pause: float = 3) -> None:
+    def start(self, *names: object, **changed) -> None:
+        process = Process(None, lambda record: record.data.order, lambda _, event: Send(event, to="bills"))
+        options = self.options | changed
+        self.fleet.start(lambda journal: ProcessManager(journal, "bills", process, **options).run(), *names)
+
+    async def order(self, *orders: str, pause: float = 3, kind: type = Ordered, stream: str = "shop") -> None:
         async with self.fleet.journal() as journal:
             for order in orders:
-                await journal.event_stream("shop", Ordered).persist(Ordered(order, time.time()))
+                await journal.event_stream(stream, kind).persist(kind(order, time.time()))
                 await asyncio.sleep(pause)
 
 
@@ -61,6 +71,42 @@ async def test_only_the_first_event_after_the_loss_of_the_winner_is_late(fleet, 
 
     first, *later = [delay for _, delay in billing.billed[2:]]
     assert (len(later), first < STEP_SECONDS + 0.1, max(later) < 0.1) == (2, True, True)
+
+
+@with_fleet
+async def test_the_waits_do_not_add_up_if_a_prefix_leaves_few_events_of_each_page(fleet):
+    await (billing := Billing(fleet, prefix="shop")).order("a", "b")
+    async with fleet.journal() as journal:
+        for number in range(10):
+            await journal.event_stream("archive", Ordered).persist([Ordered("old", 0)] * 255)
+            await billing.order(str(number), pause=0.05)
+    fleet.frozen.add(billing.billed[-1][0])
+    await billing.order("last", pause=30)
+
+    assert len(billing.billed) == 13
+    assert billing.billed[-1][1] < 2 * STEP_SECONDS + 0.1
+
+
+@pytest.mark.parametrize(
+    ("changed", "event"),
+    [
+        ({"events": Ordered | GiftOrdered, "commands": Ordered | GiftOrdered}, {"kind": GiftOrdered}),
+        ({"prefix": "s"}, {"stream": "store"}),
+    ],
+    ids=["a new class", "a wider prefix"],
+)
+@with_fleet
+async def test_a_new_worker_receives_the_event_that_an_old_winner_passes_over(fleet, changed, event):
+    (billing := Billing(fleet, prefix="shop")).start("new", **changed)
+    await asyncio.sleep(1)
+    fleet.cut_off.add("new")  # so that it loses the first race
+    await billing.order("a")
+    fleet.cut_off.clear()
+    await asyncio.sleep(3)
+    await billing.order("b", pause=0.1, **event)
+    await billing.order("b", pause=30)
+
+    assert len(billing.billed) == 3
 
 
 @with_fleet

@@ -15,6 +15,7 @@ from calliope.domain.processes.parts import PROCESS
 from calliope.domain.reacting.follower_log import FollowerLog
 from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.parked import Parked
+from calliope.errors import CorruptRecordError, UnreadableEventError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 
@@ -81,7 +82,10 @@ class FailingCommands:
         """Return how a command stands that was not listed as parked. Forget it if it is answered or skipped."""
         last, follower = command.last, f"process:{command.last.metadata.get(PROCESS)}"
         stream = own_stream(self._journal, last.stream_id, ProcessEvent)
-        later = await stream.query(after=last.sequence_number, skip_removed=True).run_collect()
+        try:
+            later = await stream.query(after=last.sequence_number, skip_removed=True).run_collect()
+        except (CorruptRecordError, UnreadableEventError):  # then only the log tells how the command stands
+            later = []
         steps = [each for each in later if getattr(each, "command_id", None) == last.data.command_id]
         parked = Parked(last.position, last.type, last.stream_id, last.data.error, 0, follower)
         if steps and isinstance(steps[-1], CommandRetried):

@@ -13,6 +13,7 @@ from calliope.inspection import related
 from calliope.inspection.failing_commands import FailingCommands
 from calliope.inspection.failing_jobs import failing_jobs
 from calliope.inspection.related import record_at, related_records
+from tests.unit.calliope.sqlite.damaged_journals import execute
 from tests.unit.domain.inspected import Ordered
 
 pytestmark = pytest.mark.anyio
@@ -48,6 +49,20 @@ async def test_a_failed_job_counts_while_it_will_run_again_and_otherwise_for_a_d
         assert [run.job_id for run in await failing_jobs(journal)] == ["daily"]
         failure = await record_at(journal, reply.position)
         assert (await related_records(journal, failure)).cause.type == "calliope.job.started"
+
+
+@pytest.mark.parametrize(("damaged", "found"), [(2, ["new"]), (3, ["new", "old"])])
+async def test_a_damaged_record_does_not_hide_other_failed_jobs(tmp_path, damaged, found):
+    path = tmp_path / "journal.db"
+    async with Journal.open(path) as journal:
+        for job_id in ("old", "new"):
+            await Scheduler(journal, "office", {}).schedule(job_id, "send", Every(timedelta(days=1)))
+            stream = journal.event_stream(f"calliope:job:office:{job_id}", JobStarted | JobFailed)
+            await stream.persist(JobFailed(job_id, NOON, "OSError", 1))
+            await stream.persist(JobStarted(job_id, "run", NOON, "me"))
+    execute(path, f"UPDATE event SET payload = x'80' WHERE position = {damaged}")
+    async with Journal.open(path) as journal:
+        assert [run.job_id for run in await failing_jobs(journal)] == found
 
 
 async def test_a_command_that_was_parked_after_the_list_was_made_is_added_until_it_is_skipped():

@@ -11,7 +11,7 @@ WARY_COMMANDS = 32
 """After news from another writer, so many commands read before they decide."""
 
 PAUSE_ATTEMPTS_MAX = 32
-"""The longest pause after a lost race, as a multiple of the time that the quickest attempt took."""
+"""The longest pause after a lost race, as a multiple of the time that the lost attempt took."""
 
 PAUSE_SECONDS_MAX = 1.0
 """The same in seconds."""
@@ -39,10 +39,10 @@ class Wariness:
 class Race:
     """The attempts of one command. The pauses follow the speed of the store, so no test clock measures them."""
 
-    __slots__ = ("_began", "_losses", "_quickest")
+    __slots__ = ("_began", "_losses")
 
     def __init__(self) -> None:
-        self._began, self._losses, self._quickest = 0.0, 0, PAUSE_SECONDS_MAX
+        self._began, self._losses = 0.0, 0
 
     def begin_attempt(self) -> None:
         """Note that a write is being sent."""
@@ -51,6 +51,7 @@ class Race:
     async def pause(self) -> None:
         """Wait for a random time after a lost attempt. Its limit doubles with each loss."""
         self._losses += 1
-        self._quickest = min(self._quickest, LOOP_CLOCK.now() - self._began)
-        longest = min(self._quickest * min(2**self._losses, PAUSE_ATTEMPTS_MAX), PAUSE_SECONDS_MAX)
-        await LOOP_CLOCK.sleep(_chance.random() * longest)
+        attempt_seconds = LOOP_CLOCK.now() - self._began  # it grows with the queue for the journal's lock
+        longest = min(attempt_seconds * min(2**self._losses, PAUSE_ATTEMPTS_MAX), PAUSE_SECONDS_MAX)
+        # At least half of it: after a very short pause, the command would meet the same rivals again.
+        await LOOP_CLOCK.sleep(_chance.uniform(longest / 2, longest))

@@ -66,3 +66,18 @@ async def test_a_hot_aggregate_takes_most_of_what_one_worker_could(fleet, kind):
 
     assert fleet.appends < 4 * workers * each
     assert random.getstate() == untouched
+
+
+@with_fleet
+async def test_workers_that_never_rest_store_more_commands_than_they_have_refused(fleet):
+    end = time.time() + 3
+
+    async def sell(journal):
+        concerts = Repository(journal, SELLING, Sold, conflict_retries=1_000)
+        while time.time() < end:
+            await concerts.execute("concert", 1)
+
+    fleet.start(sell, *range(16))
+    await asyncio.gather(*fleet.workers.values())
+
+    assert 0 < fleet.refused < fleet.appends - fleet.refused

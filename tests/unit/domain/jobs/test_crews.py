@@ -2,11 +2,13 @@
 
 import asyncio
 import time
+from collections import Counter
 from random import Random
 
 import pytest
 
 from calliope.domain import Once, Scheduler, TimerFired, Timers
+from calliope.domain.reacting import following
 from tests.unit.domain.fleet import in_seconds, with_fleet, worker_name
 
 
@@ -82,6 +84,28 @@ async def test_workers_divide_a_backlog(fleet):
     assert len(office.late) == 400
     assert max(office.late.values()) < 400 * 0.05 / 4 / 2
     assert fleet.refused < 200
+
+
+@pytest.mark.parametrize(("kind", "records"), [("mail", 3), ("timer", 2)])
+@with_fleet
+async def test_the_first_worker_saves_the_shared_checkpoint_and_the_others_seldom(fleet, monkeypatch, kind, records):
+    savers, save = Counter(), following.save_checkpoint
+
+    async def counted(*arguments):
+        savers[worker_name.get()] += 1
+        await save(*arguments)
+
+    office = Office(fleet)
+    office.start(*range(4))
+    await office.get_acquainted(kind)
+    monkeypatch.setattr(following, "CHECKPOINT_RECORDS", 8 * records)
+    monkeypatch.setattr(following, "save_checkpoint", counted)
+    for number in range(12 * 8 - 8):  # the first eight items count too
+        await office.add(kind, number, after=0.5)
+        await asyncio.sleep(3)
+
+    assert max(savers.values()) == 11
+    assert savers.total() <= 11 + 11 + 6 + 4  # a worker that has won each race does not know the others yet
 
 
 @with_fleet

@@ -54,7 +54,7 @@ class Turns:
             0 means: first wake the callers of the committed requests, so that they gather with the others.
         """
         callers = gathered + committed
-        if self._pay(callers) and gathered >= TURN_REQUESTS_MIN:
+        if gathered >= TURN_REQUESTS_MIN and self._pay(callers):
             return min(gathered, max(TURN_REQUESTS_MIN, (callers + 1) // 2))
         return 0 if committed else gathered
 

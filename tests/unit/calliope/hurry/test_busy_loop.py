@@ -4,6 +4,7 @@ import sys
 import threading
 import time
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import anyio
 import pytest
@@ -97,9 +98,59 @@ async def test_a_loop_that_is_busy_pauses_until_a_call_in_a_thread_ends(monkeypa
 async def test_pauses_that_no_thread_uses_become_rare(monkeypatch, pauses, looks):
     pretend_shares(monkeypatch, 1, 1)
     with calls.Hurried():
-        await until(lambda: len(pauses) >= 6)
+        await until(lambda: pauses)  # the alert has begun
+        looks.clear()
+        with calls.Hurried():
+            await until(lambda: len(looks) >= 7)
     assert not any(pauses)
     assert looks[:7] == [0.002, 0.004, 0.008, 0.016, 0.02, 0.02, 0.02]
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """The time of `Hurry`, in a busy process. The test makes each look itself."""
+    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now, known=set())
+    monkeypatch.setattr(calls, "time", clock)
+    monkeypatch.setattr(system, "threads_compete", lambda: False)
+    monkeypatch.setattr(SWITCH_INTERVAL, "begin", clock.known.add)
+    monkeypatch.setattr(SWITCH_INTERVAL, "end", clock.known.discard)
+    pretend_shares(monkeypatch, 1, 1)
+    return clock
+
+
+async def test_a_process_that_is_busy_with_its_own_calls_only_looks_now_and_then(clock, looks, pauses):
+    hurry = calls.Hurry()
+    for number in range(1, 101):
+        hurry.begin("call")
+        clock.now += 0.004
+        if number % 5 == 0:
+            hurry._look()
+        assert not clock.known
+        hurry.end("call")
+    assert (looks, pauses) == ([calls.SLOW_LOOK_SECONDS] * 21, [])
+
+
+async def test_a_call_that_stands_still_is_hurried_although_others_end(clock):
+    hurry = calls.Hurry()
+    hurry.begin("slow")
+    clock.now += calls.SLOW_LOOK_SECONDS
+    hurry.begin("fast")
+    hurry.end("fast")
+    hurry._look()
+    assert clock.known == {"slow"}
+
+
+async def test_the_first_call_in_a_busy_process_is_hurried_at_once_and_the_alert_ends(clock, looks):
+    hurry = calls.Hurry()
+    clock.now += calls.STILL_SECONDS
+    hurry.begin("call")
+    assert (clock.known, looks) == ({"call"}, [calls.LOOK_SECONDS])
+    hurry.end("call")
+    clock.now += calls.ALERT_SECONDS
+    hurry.begin("call")
+    hurry.note_progress()
+    hurry._look()
+    assert (clock.known, looks[-1]) == (set(), calls.SLOW_LOOK_SECONDS)
 
 
 async def test_a_loop_that_is_busy_with_a_crowd_of_callers_pauses_only_after_a_while(monkeypatch, pauses):

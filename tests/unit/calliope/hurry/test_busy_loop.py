@@ -130,6 +130,16 @@ async def test_a_process_that_is_busy_with_its_own_calls_only_looks_now_and_then
     assert (looks, pauses) == ([calls.SLOW_LOOK_SECONDS] * 21, [])
 
 
+@pytest.mark.parametrize(("share", "next_look"), [(0.1, calls.LOOK_SECONDS), (0.01, 2 * calls.SLOW_LOOK_SECONDS)])
+async def test_a_process_that_may_have_a_cpu_limit_gets_a_closer_look(monkeypatch, clock, looks, share, next_look):
+    pretend_shares(monkeypatch, share, share)
+    hurry = calls.Hurry()
+    hurry.begin("call")
+    clock.now += 0.1
+    hurry._look()
+    assert looks[-1] == next_look
+
+
 async def test_a_call_that_stands_still_is_hurried_although_others_end(clock):
     hurry = calls.Hurry()
     hurry.begin("slow")
@@ -159,7 +169,7 @@ async def test_a_loop_that_is_busy_with_a_crowd_of_callers_pauses_only_after_a_w
     with calls.Hurried():
         calls.hurry().note_crowd()
         await until(lambda: pauses, pause=0.001)
-    assert time.monotonic() - began >= calls.SLOW_LOOK_SECONDS
+    assert time.monotonic() - began >= calls.CROWD_SECONDS
 
 
 async def test_an_idle_process_neither_pauses_nor_changes_the_interval(tmp_path, monkeypatch, pauses):

@@ -146,6 +146,7 @@ async def test_a_user_that_only_reads_cannot_open_a_journal_with_half_of_a_write
         monkeypatch.setattr(Redo, "_stored", die)
         return await stored(*arguments)
 
+    monkeypatch.setattr("calliope.stores.nats.replica.redo.BATCH_MESSAGES_MAX", 1)
     monkeypatch.setattr(Redo, "_stored", only_once)
     async with Journal.open(writer) as journal:
         with pytest.raises(StorageError, match="is in the replica's log"):

@@ -246,6 +246,7 @@ async def test_a_process_with_a_higher_limit_completes_half_of_the_events(monkey
         return await stored(*arguments)
 
     with nats.own_server(account_bytes=LIMIT) as server:
+        monkeypatch.setattr("calliope.stores.nats.replica.redo.BATCH_MESSAGES_MAX", 1)
         monkeypatch.setattr(Redo, "_stored", only_once)
         async with Journal.open(f"{server.url}/shop") as journal:
             with pytest.raises(StorageError, match="is in the replica's log"):

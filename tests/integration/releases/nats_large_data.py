@@ -68,6 +68,7 @@ async def take_turn(journal: Journal, turn: int) -> None:
 
 
 async def half_of_events(journal: Journal, turn: int) -> None:
+    sys.modules[Redo.__module__].BATCH_MESSAGES_MAX = 1  # otherwise all messages are stored as a whole
     exit_after(Redo, "_stored")
     await sales(journal, "till").persist(requests(turn)[-1])
 

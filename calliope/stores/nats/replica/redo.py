@@ -131,10 +131,9 @@ class Redo:
         if len(self._ends) >= ENDS_REMEMBERED_MAX:
             self._ends.clear()
         changes = _changes_of(commit)
-        received = any(entry.log_id != commit.fields.log_id for entry in commit.entries)
         bytes_max = self._publisher.connection.part_bytes_max
-        additions = list(_additions(changes, dict(commit.first_numbers), bytes_max, in_order=received))
-        records = await self._add(additions, in_order=received)
+        additions = list(_additions(changes, dict(commit.first_numbers), bytes_max))
+        records = await self._add(additions)
         await self._note(commit, changes, versions, is_repeated=not records)
         return records
 
@@ -153,7 +152,8 @@ class Redo:
     def is_divided(self, commit: Commit) -> bool:
         """Return whether a commit's events need several messages in one stream, so that only some may be stored."""
         bytes_max = self._publisher.connection.part_bytes_max
-        additions = list(_additions(_changes_of(commit), dict(commit.first_numbers), bytes_max, in_order=False))
+        by_stream = sorted(_changes_of(commit), key=lambda change: change.stream_id)
+        additions = list(_additions(by_stream, dict(commit.first_numbers), bytes_max))
         return len(additions) > len(commit.first_numbers)
 
     async def _may_lack_effects(self, after: int, head: StoredCommit) -> bool:
@@ -190,18 +190,9 @@ class Redo:
         self._notes.forget()
         self._states.forget()
 
-    async def _add(self, additions: list[_Addition], *, in_order: bool) -> list[StoredRecord]:
-        """Store messages: those of other replicas in the order of the log, our own with all streams in parallel."""
-        if in_order:
-            return [record for batch in _batches(additions) for record in await self._stored(batch)]
-        by_stream: dict[str, list[_Addition]] = {}
-        for addition in additions:
-            by_stream.setdefault(addition.stream_id, []).append(addition)
-        stored = await together([self._one_by_one(each) for each in by_stream.values()])
-        return [record for records in stored for record in records]
-
-    async def _one_by_one(self, additions: Sequence[_Addition]) -> list[StoredRecord]:
-        return [record for addition in additions for record in await self._stored([addition])]
+    async def _add(self, additions: list[_Addition]) -> list[StoredRecord]:
+        """Store messages in the order of the log. A follower that moves relies on one order for each writer."""
+        return [record for batch in _batches(additions) for record in await self._stored(batch)]
 
     async def _stored(self, additions: Sequence[_Addition]) -> list[StoredRecord]:
         """Store the messages that are not stored yet, all or nothing; return the records that this call stored."""
@@ -304,19 +295,14 @@ def _changes_of(commit: Commit) -> list[Versioned]:
     return [change for entry in commit.entries if entry.kind == "events" for change in checked_changes(entry)]
 
 
-def _additions(
-    changes: Sequence[Versioned], numbers: dict[str, int], bytes_max: int, *, in_order: bool
-) -> Iterator[_Addition]:
-    """Yield messages with the events of changes, each for one stream.
+def _additions(changes: Sequence[Versioned], numbers: dict[str, int], bytes_max: int) -> Iterator[_Addition]:
+    """Yield messages with the events of changes, each for consecutive changes of one stream.
 
     Args:
         changes: the events.
         numbers: the sequence number of the next event of each stream. It is updated.
         bytes_max: the size that only a message with a single event may exceed.
-        in_order: keep the order of the changes, so that a message contains only consecutive changes.
     """
-    if not in_order:
-        changes = sorted(changes, key=lambda change: change.stream_id)  # stable: each stream's own stay in order
     for stream_id, together_ in groupby(changes, key=lambda change: change.stream_id):
         first = numbers[stream_id]
         composition = Composition(stream_id, first - 1, b"", bytes_max)

@@ -13,9 +13,10 @@ from calliope import Journal
 from replication import Node
 from replication.commands.credentials import access_of
 from replication.http_api.server import serving
+from tests.helpers.waiting import until
 from tests.integration.commands.machines import Machine, Service
 from tests.integration.commands.shells import ROOT, Shell
-from tests.unit.replication.homes.box_office import projection, sell
+from tests.unit.replication.homes.box_office import projection, saga, sell
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 
@@ -125,6 +126,15 @@ async def test_a_journal_serves_in_place_of_the_api(tmp_path):
         await sites.succeed("take-over projection:mails --no-resume --journal first-oslo.db")
         assert (await sites.succeed("homes --journal first-oslo.db")).split()[1:3] == ["oslo", "here"]
         assert await sites.mail(sites.nodes["oslo"].journal, "oslo") == ["mailed", "mailed", "open"]
+
+
+async def test_a_saga_needs_no_choice(tmp_path):
+    async with sites_in(tmp_path) as sites:
+        async with saga(sites.nodes["lisbon"].journal, sent := [], home="lisbon").running():
+            await until(lambda: len(sent) == 2)
+        await sites.lose_lisbon()
+        taken = await sites.succeed("take-over process:mails --node oslo:7400")
+        assert taken == "process:mails goes on without resuming at oslo when it runs there\n"
 
 
 async def test_mistakes_and_missing_rights_change_nothing(tmp_path):

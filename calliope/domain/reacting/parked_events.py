@@ -102,7 +102,7 @@ class FollowerStarted:
     Attributes:
         position: it handles the events after this position.
         history_before: it leaves out the replicated events from before this time, in microseconds since 1970 UTC,
-            which its site had not received yet. A second record repeats it when they have arrived, or has 0.
+            which its site had not received yet. A second record with 0 ends that.
     """
 
     position: int

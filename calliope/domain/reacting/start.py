@@ -4,8 +4,8 @@ The position is recorded in the follower's log before anything is handled. So "n
 run, even if that run was killed, if several processes started together, or if the follower's checkpoint is lost.
 
 A new or restored site may receive the *history* of its cluster only after that moment. So there the time is recorded
-too, and replicated events from before it are left out. Once a home has caught up, positions alone decide again, so that
-a site with a slow clock loses no later event.
+too, and replicated events from before it are left out. Once the site has caught up, positions alone decide again, so
+that a peer with a slow clock loses no later event.
 """
 
 from typing import Literal
@@ -65,7 +65,7 @@ async def _new_start(journal: Journal, log: FollowerLog, after: After, *, is_wai
         return 0
     if after == "now":
         site, now = watch_of(journal).site, journal.now()
-        awaits_history = is_waiting or site.is_first or (site.behind and site.replica_id)
+        awaits_history = is_waiting or (site.awaits_history and site.replica_id)
         return await log.start_at(await journal.head(), now if awaits_history else 0)
     if after > (head := await head_after_standby(journal.store, after, log.title)):
         raise ValueError(f"{log.title} cannot start after position {after}: the journal ends at {head}")

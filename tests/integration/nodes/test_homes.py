@@ -4,6 +4,7 @@ import shutil
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import anyio
@@ -11,7 +12,8 @@ import pytest
 
 from calliope import CorruptRecordError, Journal, UntypedEvent
 from calliope.copying import back_up, restore
-from calliope.domain import HomeError, Rejection, homes
+from calliope.domain import EVERY_SITE, HomeError, Rejection, homes
+from calliope.domain.homes import watch_of
 from calliope.streams import site as sites
 from replication import Node
 from replication.spaces import Hub, Reader
@@ -130,19 +132,31 @@ async def test_a_worker_resumes_on_a_new_disk_and_at_another_site(urls, tmp_path
     assert sorted(mails) == sorted(sales[:-1])
 
 
-async def test_reporting_and_resuming_need_the_archive(tmp_path, caplog):
-    path, old = tmp_path / "berlin.db", tmp_path / "old.db"
+@pytest.mark.parametrize("partitions", [1, 3])
+async def test_a_worker_reports_without_the_archive_but_resuming_needs_it(tmp_path, caplog, partitions):
+    path, old, mails = tmp_path / "berlin.db", tmp_path / "old.db", []
     async with Node.open(path, replica_id="berlin", archive=old) as berlin:
-        for _ in range(2):  # a stream keeps its last event
-            await sell(berlin, "old")
-        assert (await berlin.journal.archive(older_than=datetime.now(UTC))).events == 1
+
+        async def record(writer: str, stream_id: str) -> None:
+            stream = berlin.journal.replicated_event_stream(stream_id, Sold, replica_id=writer, follows="journal")
+            await stream.persist(Sold(1))
+
+        for writer in ("retired", "retired", "berlin"):  # a stream keeps only its last event
+            await record(writer, "old")
+        assert (await berlin.journal.archive(older_than=datetime.now(UTC))).events == 2
+        mailing = partial(projection, mails=mails, home="berlin", after="now", partitions=partitions)
         async with Journal.open(path) as worker:
-            await projection(worker, [], home="berlin", after="now").catch_up()
-            assert "cannot report its progress" in caplog.text
-            await projection(berlin.journal, [], home="berlin", after="now").catch_up()
+            await mailing(worker).catch_up()
+            assert not caplog.text
+            await record("retired", "old")
             with pytest.raises(HomeError, match="Open the journal with its archive"):
-                await projection(worker, [], home="berlin").take_over(resume=True)
-        await projection(berlin.journal, [], home="berlin").take_over(resume=True)
+                await mailing(worker).take_over()
+            for index in range(partitions):
+                name = "mails" if partitions == 1 else f"mails#{index + 1}of{partitions}"
+                await worker.snapshots.delete_snapshots(f"calliope:projection:{name}")
+            await mailing(berlin.journal).take_over()
+            await mailing(worker).catch_up()
+    assert mails == ["old"]
 
 
 async def test_a_damaged_event_does_not_keep_a_follower_from_resuming(tmp_path):
@@ -247,3 +261,41 @@ async def test_a_device_on_a_new_disk_needs_only_a_hub_that_has_lost_nothing(
             await stack.enter_async_context(device("phone"))
         with pytest.raises(Rejection):
             await halls(till.journal, "till").execute("hall", Sold(8))
+
+
+@pytest.mark.parametrize("dials", [True, False], ids=["dials", "listens"])
+async def test_a_worker_at_a_new_site_leaves_out_the_history_and_nothing_later(urls, dials):
+    async with Node.open("memory://", replica_id="lisbon", listen=ANY_PORT) as lisbon:
+        for number in range(200):
+            await sell(lisbon, f"old {number}")
+        async with Node.open(urls[0], replica_id="berlin", listen=ANY_PORT):
+            pass
+        async with Journal.open(urls[0]) as worker:
+            mailing = partial(projection, worker, mails := [], home=EVERY_SITE, after="now")
+            await mailing().catch_up()
+            peers = [lisbon.address] * dials
+            async with Node.open(urls[0], replica_id="berlin", listen=ANY_PORT, peers=peers) as berlin:
+                lisbon.add_peer(berlin.address)
+                await until(lambda: not watch_of(berlin.journal).site.awaits_history)
+                lisbon.journal._clock = lambda: 1
+                await sell(lisbon, "sale")
+                await anyio.sleep(sites.FRESH_SECONDS + 0.5)  # the worker reads the site again
+                async with mailing().running():
+                    await until(lambda: "sale" in mails)
+    assert mails == ["sale"]
+
+
+async def test_concurrent_events_of_one_writer_have_one_order_in_all_journals(urls):
+    """Progress marks rely on this."""
+    async with (
+        Node.open(urls[0], replica_id="berlin", listen=ANY_PORT) as berlin,
+        Node.open("memory://", replica_id="lisbon", peers=[berlin.address]) as lisbon,
+    ):
+        streams = [berlin.journal.replicated_event_stream(f"hall-{each}", Sold, follows="journal") for each in range(7)]
+        async with anyio.create_task_group() as tasks:
+            for number in range(300):
+                tasks.start_soon(streams[number * 3 % 7].persist, Sold(number))
+        await lisbon.sync()
+        here, there = [await node.journal.records(event_type=Sold).run_collect() for node in (berlin, lisbon)]
+    assert len(here) == 300
+    assert [each.data for each in here] == [each.data for each in there]

@@ -1,5 +1,8 @@
 """With `after="now"`, a follower at a new site leaves out the history that the site receives after its start."""
 
+from contextlib import nullcontext
+from functools import partial
+
 import anyio
 import pytest
 
@@ -35,16 +38,25 @@ async def test_only_the_events_since_the_start_are_handled(cluster, follower, ho
 
 
 @each_follower
+@pytest.mark.parametrize("home", ["lisbon", EVERY_SITE])
+@pytest.mark.parametrize("dials", [True, False], ids=["dials", "listens"])
+@pytest.mark.parametrize("keeps_running", [True, False], ids=["running", "stopped"])
 @in_virtual_time
-async def test_a_slow_clock_costs_no_event_once_the_home_has_caught_up(cluster, follower, monkeypatch):
+async def test_a_slow_clock_costs_no_event_once_the_site_has_caught_up(
+    cluster, follower, home, dials, keeps_running, monkeypatch
+):
     berlin, mails = await berlin_with_history(cluster), []
-    lisbon = await cluster.start("lisbon", "berlin")
-    async with follower(lisbon.journal, mails, home="lisbon", after="now").running():
+    lisbon = await cluster.start("lisbon", *["berlin"] * dials)
+    berlin.add_peer("lisbon")
+    start = partial(follower, lisbon.journal, mails, home=home, after="now")
+    await run_a_while(start())
+    async with start().running() if keeps_running else nullcontext():
         cluster.network.heal()
         await anyio.sleep(100)
         monkeypatch.setattr(berlin.journal, "_clock", lambda: 1)
         await sell(berlin, "sale")
         await settle()
+    await run_a_while(start())
     assert mails == ["sale"]
 
 

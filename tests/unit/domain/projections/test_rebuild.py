@@ -135,5 +135,5 @@ async def test_a_second_projection_of_a_view_in_memory_is_refused(journal):
 async def test_a_view_that_cannot_be_rebuilt_is_a_clear_error(journal):
     projection = Projection("mails", journal, AtLeastOnce([], JournalOffsets(journal)))
 
-    with pytest.raises(TypeError, match="AtLeastOnce cannot be rebuilt"):
+    with pytest.raises(TypeError, match=r"AtLeastOnce cannot be rebuilt, because .* second projection"):
         await projection.rebuild()

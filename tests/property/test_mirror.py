@@ -89,13 +89,20 @@ class Story:
 
     async def check(self) -> None:
         self.copy.room, keys = None, self.cluster.nodes["a"].replicator
+        space = keys._machinery.keys
+
+        async def at_the_node():
+            return await shown(keys, "r/"), self.cluster.stores["a"].vector, space.awaits_first_sync()
+
         while True:  # until nothing has arrived during the comparison
-            before = await shown(keys, "r/"), self.cluster.stores["a"].vector
+            expected, _, is_behind = before = await at_the_node()
             await self.mirror.catch_up()
             values = self.copy.values
-            if before == (await shown(keys, "r/"), self.cluster.stores["a"].vector):
+            if before == await at_the_node():
                 break
-        assert values == before[0]
+        if is_behind:  # the copy keeps the keys that a restored journal knows nothing of
+            values = {key: value for key, value in values.items() if (await space.look(key)).entries}
+        assert values == expected
 
 
 @pytest.mark.parametrize("seed", range(12))

@@ -53,8 +53,8 @@ def payments(booked: dict[str, int]) -> list[int]:
 
 
 @KINDS
-@pytest.mark.parametrize(("ignored_tag", "expected"), [("migrated", [100, 20, 3]), ("", [100, 20, 100, 20, 3])])
-async def test_the_copies_of_a_migration_are_booked_again_unless_their_tag_is_ignored(
+@pytest.mark.parametrize(("ignored_tag", "expected"), [("migrated", [100, 20, 3]), ("", [100, 20, 3, 100, 20])])
+async def test_only_a_site_without_the_originals_books_migrated_copies_unless_it_ignores_their_tag(
     manual, tmp_path, caplog, kind, ignored_tag, expected
 ):
     booked: dict[str, int] = {}

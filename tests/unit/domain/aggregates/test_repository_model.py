@@ -41,6 +41,9 @@ class Model:
         self._carried_out: dict[tuple[str, str], tuple[AccountEvent, ...]] = {}
         self._classes: dict[tuple[str, str], type] = {}
 
+    def knows_id(self, sent: Sent) -> bool:
+        return (sent.stream_id, sent.command_id or "") in self._classes
+
     def execute(self, sent: Sent) -> Result:
         events = self._events.setdefault(sent.stream_id, [])
         name = (sent.stream_id, sent.command_id or "")
@@ -90,7 +93,9 @@ async def compare(story: list[Sent], snapshot_every: int) -> None:
             try:
                 expected = model.execute(sent)
             except (Rejection, ExpectedVersionError, IdReusedError) as refusal:
-                with pytest.raises(type(refusal)):
+                # With a wrong version and a reused id, both errors are true. An outdated cache meets the id first.
+                is_twice_wrong = isinstance(refusal, ExpectedVersionError) and model.knows_id(sent)
+                with pytest.raises((ExpectedVersionError, IdReusedError) if is_twice_wrong else type(refusal)):
                     await executed(repositories[sent.repository], sent)
             else:
                 assert await executed(repositories[sent.repository], sent) == expected

@@ -11,6 +11,9 @@ from benchmarks.helpers.ordering import item
 from benchmarks.quorums.callers import HOST, PATIENCE_SECONDS, Callers, SwappingCallers, eventually
 from benchmarks.quorums.processes import Cluster
 
+STILL_UNDER_WAY = 10164
+"""The code of a refused swap while the server still counts the key's acknowledged previous write as under way."""
+
 
 class StreamCallers(Callers):
     """Callers that are connected with the leader of one stream, which `create` makes."""
@@ -67,7 +70,12 @@ class BucketCallers(StreamCallers, SwappingCallers):
         return await self.jetstream.create_key_value(bucket="keys", replicas=3, direct=True)
 
     async def swap(self, key: str, value: int, revision: int) -> int:
-        return await self._bucket.update(key, b"%d" % value, last=revision)
+        while True:
+            try:
+                return await self._bucket.update(key, b"%d" % value, last=revision)
+            except import_module("nats.js.errors").KeyWrongLastSequenceError as error:
+                if getattr(error.__context__, "err_code", None) != STILL_UNDER_WAY:
+                    raise
 
     async def get(self, key: str) -> int:
         """Read from the leader. It asks no majority, so this promises less than Calliope and etcd do."""

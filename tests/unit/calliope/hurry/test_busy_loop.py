@@ -193,7 +193,10 @@ async def test_a_closed_journal_leaves_no_call_and_no_store(tmp_path):
     assert hurry._store_count == 0
 
 
-def test_a_clock_that_jumps_does_not_stop_at_each_look(looks):
+@pytest.mark.parametrize("share", [0.0, 1.0], ids=["idle", "busy"])
+def test_a_clock_that_jumps_does_not_stop_at_each_look(looks, monkeypatch, share):
+    monkeypatch.setattr(calls.system.CpuShare, "restart", lambda _: (share, share))
+
     async def wait_a_day() -> None:
         calls.hurry().add_store()
         await trio.sleep(86_400)

@@ -23,7 +23,7 @@ import psycopg
 from benchmarks.domain import ORDER
 from benchmarks.helpers.loads import LOADS, Load, Work, nothing
 from benchmarks.helpers.ordering import ItemAdded, item
-from benchmarks.peers import installed, raw_postgres
+from benchmarks.peers import installed
 from calliope import Journal
 from calliope.domain import Projection, Repository, SqlView
 from crdts import GCounter
@@ -136,7 +136,8 @@ def _on_postgres(_: Path) -> Iterator[Row]:
         yield Row("PostgreSQL: `persist`", partial(_persisting, next(journals)))
         yield Row("a command on a new aggregate", partial(_commanding, next(journals)))
         yield Row("the same, `wait_for` and `fetch`", partial(_viewing, next(journals), url))
-        yield Row("`asyncpg`: one INSERT", partial(raw_postgres.inserting, url, _schema_in(url)), is_ours=False)
+        for peer in installed("raw_postgres"):
+            yield Row("`asyncpg`: one INSERT", partial(peer.inserting, url, _schema_in(url)), is_ours=False)
         for peer in installed("eventsourcing_postgres"):
             yield Row("`eventsourcing` in a thread: `save`", partial(peer.saving, url, _schema_in(url)), is_ours=False)
 

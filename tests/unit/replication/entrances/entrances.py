@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 
 import anyio
-import httpx
+import httpx2
 import pytest
 
 from calliope import Journal, Query, UntypedEvent, event
@@ -138,7 +138,7 @@ async def in_a_client(site: Site) -> AsyncIterator[None]:
     async with (
         at_the_node(site) as node,
         api_of(node) as api,
-        httpx.AsyncClient(base_url=str(api.client.make_url("")), trust_env=False) as site.client,
+        httpx2.AsyncClient(base_url=str(api.client.make_url("")), trust_env=False) as site.client,
     ):
         yield
 
@@ -154,7 +154,7 @@ async def at_a_shared_node(site: Site) -> AsyncIterator[None]:
         await shared.confirmed()  # waits for the node
         site.journal = await stack.enter_async_context(Journal.open(site.file, keys=site.keys))
         headers = {"Authorization": f"Bearer {TOKEN}"}
-        client = httpx.AsyncClient(transport=httpx.ASGITransport(shared), base_url="http://berlin", headers=headers)
+        client = httpx2.AsyncClient(transport=httpx2.ASGITransport(shared), base_url="http://berlin", headers=headers)
         site.client = await stack.enter_async_context(client)
         yield
 

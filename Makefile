@@ -14,17 +14,13 @@ PART ?=
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
-# A newer Python has other syntax for types, and runs the long tests faster. `make soak` uses the newest Python and
-# PostgreSQL of conda-forge if micromamba is installed. `make soak MICROMAMBA=` uses $(PYTHON) and the system's server.
+# `make soak` uses the newest PostgreSQL of conda-forge if micromamba is installed. `make soak MICROMAMBA=` uses the
+# system's server.
 MICROMAMBA ?= $(shell command -v micromamba)
-NEWER := PYTHON=$(VENV)-python/bin/python VENV=$(VENV)-newer
-INSTALL_NEWEST = $(MICROMAMBA) create --quiet --yes --channel conda-forge
 # The tests use the first `initdb` on the PATH. For root they run it as "nobody", who may not reach this checkout.
 WITH_NEWEST_POSTGRES = folder=$$(mktemp -d) && trap 'rm -rf "$$folder"' EXIT && chmod 755 "$$folder" \
-	&& $(INSTALL_NEWEST) --prefix "$$folder/postgres" postgresql && export PATH="$$folder/postgres/bin:$$PATH" \
-	&& postgres --version
-PYTHON_VERSIONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml)
-OWN_VERSION = $(shell $(firstword $(wildcard $(BIN)/python) $(PYTHON)) -c 'import sys; print(*sys.version_info[:2], sep=".")')
+	&& $(MICROMAMBA) create --quiet --yes --channel conda-forge --prefix "$$folder/postgres" postgresql \
+	&& export PATH="$$folder/postgres/bin:$$PATH" && postgres --version
 
 LOCK := constraints.txt
 LOWEST := constraints-lowest.txt
@@ -33,6 +29,14 @@ OLDER := constraints-older.txt
 PIP_INSTALL = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(BIN)/python $(INSTALL)
 # Most installed modules are never imported, so compiling them all would only cost time.
 INSTALL := -m pip install --quiet --no-compile --disable-pip-version-check
+
+# An older Python only installs uv, which finds or downloads the version in .python-version.
+ifeq ($(shell $(PYTHON) -c 'import sys; print(sys.version_info >= (3, 15))'),True)
+NEW_VENV = $(PYTHON) -m venv
+else
+NEW_VENV = $(PYTHON) -m venv $(VENV)-uv && $(VENV)-uv/bin/python $(INSTALL) --constraint $(LOCK) uv \
+	&& $(VENV)-uv/bin/uv venv --seed --allow-existing
+endif
 
 # Folders are given as `testpaths`, so that a path in ARGS replaces them.
 # Left out: what needs psycopg 3 itself, for a journal, for keys or for the tests' PgBouncer.
@@ -55,15 +59,14 @@ LOWEST_OUTAGES := $(addprefix tests/integration/, \
 RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS) $(if $(PART),--part=$(PART))
 PYTEST = $(BIN)/python $(RUN_TESTS)
 
-COMPILE = printf 'hatchling>=1.27\neditables\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.11 \
+COMPILE = printf 'hatchling>=1.27\neditables\nuv>=0.14\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.15 \
 	--no-emit-index-url --no-emit-find-links --no-annotate --no-header --quiet --upgrade
 
-.PHONY: demo notebooks test slow test-all release-check check docs check-all soak long newer newer-tools pythons postgres lowest older desktop windows platforms bench lock clean
+.PHONY: demo notebooks test slow test-all release-check check docs check-all soak long newer postgres lowest older desktop windows platforms bench lock clean
 .DEFAULT_GOAL := test
 
 $(VENV)/pyvenv.cfg:
-	@$(PYTHON) -c 'import sys; sys.exit("Calliope needs Python 3.11 or newer, this is " + sys.version.split()[0]) if sys.version_info < (3, 11) else None'
-	$(PYTHON) -m venv $(VENV)
+	$(NEW_VENV) $(VENV)
 
 # Each target installs only the extra of pyproject.toml that it needs.
 $(VENV)/.has-%: pyproject.toml $(LOCK) | $(VENV)/pyvenv.cfg
@@ -72,13 +75,14 @@ $(VENV)/.has-%: pyproject.toml $(LOCK) | $(VENV)/pyvenv.cfg
 	@touch $@
 
 $(VENV)-lowest/.ready: pyproject.toml $(LOWEST)
-	$(PYTHON) -m venv $(VENV)-lowest
+	$(NEW_VENV) $(VENV)-lowest
 	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-lowest/bin/python $(INSTALL) --constraint $(LOWEST) --editable '.[lowest-tests]'
 	@touch $@
 
 # Adding Calliope must change nothing that a project has installed.
 $(VENV)-older/.ready: pyproject.toml $(OLDER) tests/helpers/older_project.txt tests/helpers/older_project.py
-	$(PYTHON) -m venv --clear $(VENV)-older
+	rm -rf $(VENV)-older
+	$(NEW_VENV) $(VENV)-older
 	$(VENV)-older/bin/python $(INSTALL) --constraint $(OLDER) --requirement tests/helpers/older_project.txt
 	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-older/bin/python -m tests.helpers.older_project
 	@touch $@
@@ -107,32 +111,15 @@ slow: $(VENV)/.has-dev  ## the tests between quick and long; they need PostgreSQ
 test-all: $(VENV)/.has-dev  ## the quick and the slow tests
 	$(PYTEST) --dist worksteal -m "not soak" $(ARGS)
 
-release-check:  ## every variant of every test, also with other versions of Python and of libraries; STAGES="slow older"
+release-check:  ## every variant of every test, also with other versions of PostgreSQL and of libraries; STAGES="slow older"
 	bash .ci/release-check $(STAGES)
 
 # Side by side, each run uses the cores while the other one starts, ends or waits for servers.
 soak:  ## the long tests, and the lowest versions
 	$(MAKE) --jobs=2 lowest $(if $(MICROMAMBA),newer,long)
 
-# Python is installed anew each time, so that it stays the newest. Another minor version does not find the old packages.
-newer-tools:
-	rm -rf $(VENV)-python
-	$(INSTALL_NEWEST) --prefix "$(CURDIR)/$(VENV)-python" python
-	$(VENV)-python/bin/python --version
-	$(VENV)-newer/bin/python -c 'import pytest' 2>/dev/null || rm -rf $(VENV)-newer
-	$(MAKE) $(NEWER) $(VENV)-newer/.has-dev
-
-newer: newer-tools  ## the tests of newer syntax, of PostgreSQL, and the long ones, on the newest Python and PostgreSQL
-	$(MAKE) $(NEWER) test-all ARGS="tests/unit/personal tests/unit/calliope/nats/test_address.py"
-	$(WITH_NEWEST_POSTGRES) && { $(MAKE) $(NEWER) postgres VARIANTS=selected; status=$$?; $(MAKE) $(NEWER) long && exit $$status; }
-
-pythons:  ## `make test` on each version of Python that pyproject.toml names, except that of $(VENV)
-	$(if $(MICROMAMBA),,$(error `make pythons` needs micromamba, which is not on the PATH))
-	$(MAKE) --keep-going $(addprefix test-on-,$(filter-out $(OWN_VERSION),$(PYTHON_VERSIONS)))
-
-test-on-%:
-	[ -x $(VENV)-python$*/bin/python ] || $(INSTALL_NEWEST) --prefix "$(CURDIR)/$(VENV)-python$*" python=$*
-	$(MAKE) PYTHON=$(VENV)-python$*/bin/python VENV=$(VENV)-$* test
+newer: $(VENV)/.has-dev  ## selected tests of PostgreSQL, and the long tests, on the newest PostgreSQL
+	$(WITH_NEWEST_POSTGRES) && { $(MAKE) postgres VARIANTS=selected; status=$$?; $(MAKE) long && exit $$status; }
 
 postgres: $(VENV)/.has-dev  ## the folders with most tests of PostgreSQL, without the long tests
 	$(PYTEST) --dist worksteal -m "not soak" $(POSTGRES_TESTS) $(ARGS)
@@ -154,7 +141,7 @@ older: $(VENV)-older/.ready  ## the tests of views and outboxes in a project wit
 
 # pip builds and installs the wheel at each run.
 desktop:  ## a window with Qt, and frozen programs; they need Qt's system libraries (.ci/run)
-	[ -d $(VENV)-desktop ] || $(PYTHON) -m venv $(VENV)-desktop
+	[ -d $(VENV)-desktop ] || { $(NEW_VENV) $(VENV)-desktop; }
 	PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-desktop/bin/python $(INSTALL) '.[desktop-tests]'
 	$(VENV)-desktop/bin/python -m pytest --confcutdir=tests/desktop tests/desktop $(ARGS)
 
@@ -184,7 +171,7 @@ bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against p
 
 lock: | $(VENV)/pyvenv.cfg  ## update the pinned versions that these targets install
 	$(BIN)/python $(INSTALL) uv
-	$(COMPILE) --extra dev --extra bench --extra docs --extra desktop-tests --extra jupyter --output-file $(LOCK)
+	$(COMPILE) --extra dev --extra bench --extra bench-from-source --extra docs --extra desktop-tests --extra jupyter --output-file $(LOCK)
 	$(COMPILE) --extra lowest-tests --resolution lowest-direct --output-file $(LOWEST)
 	$(COMPILE) --extra sql --extra cli --extra testing tests/helpers/older_project.txt --output-file $(OLDER)
 

@@ -86,7 +86,7 @@ class SocketDevice(Device):
                     async with session.ws_connect(f"ws://{address}/{self._tenant}") as socket:
                         failures = 0
                         await self._converse(socket)
-                except (aiohttp.ClientError, aiohttp.WSMessageTypeError, ConnectionError):
+                except aiohttp.ClientError, aiohttp.WSMessageTypeError, ConnectionError:
                     pass  # the server is down, or stops
                 failures += 1
                 await asyncio.sleep(DIALLING.pause_seconds(failures, random()))

@@ -19,7 +19,7 @@ async def without_lost_erasures(snapshot: StoredSnapshot, source: EventStore) ->
         return snapshot
     try:
         state = decoded_state(snapshot.payload or b"", ErasureReport | ViewReport | WorkerReport, snapshot.type, 1)
-    except (OutdatedStateError, ValueError):  # an unreadable report covers no erasure
+    except OutdatedStateError, ValueError:  # an unreadable report covers no erasure
         return snapshot
     report = state if isinstance(state, ErasureReport) else state.report
     count = await version_of(source, STREAM_ID) or await version_of(source, SPARE_ID)

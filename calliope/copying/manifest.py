@@ -85,7 +85,7 @@ def read_manifest(folder: Path) -> Manifest:
     """
     try:
         manifest = msgspec.json.decode((folder / MANIFEST).read_bytes(), type=Manifest)
-    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
+    except FileNotFoundError, NotADirectoryError, msgspec.DecodeError:
         raise CopyRefusedError(f"{folder} is not a complete backup: it has no valid {MANIFEST}") from None
     if manifest.format not in (FORMAT, FORMAT_WITH_FILES):
         raise CopyRefusedError(f"{folder} is a backup of format {manifest.format}; this version reads 1 and 2")

@@ -134,7 +134,7 @@ def _checked_time(name: str, value: object, read_time: ReadTime) -> str:
         return read_time(value)
     except UnclearValueError as error:
         raise UnclearValueError(f"{name} {value!r:.200} is unclear: {error}", error.option) from None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         reason = f"{name} must be a time in ISO 8601, not {value!r:.200}; if it is in another format, state the format"
         raise UnclearValueError(reason, TIME_FORMAT) from None
 

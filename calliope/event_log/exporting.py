@@ -163,7 +163,7 @@ def _context(record: Record, columns: Columns) -> Iterator[tuple[str, Any]]:
 def _is_time(value: object) -> bool:
     try:
         datetime.fromisoformat(value)  # type: ignore[arg-type] # other types raise TypeError
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return True
 

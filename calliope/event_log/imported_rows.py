@@ -75,7 +75,7 @@ def _instant(time: str | None) -> float | str | None:
         return None
     try:
         instant = datetime.fromisoformat(time)
-    except (TypeError, ValueError):  # metadata of the same name that is not a time
+    except TypeError, ValueError:  # metadata of the same name that is not a time
         return time
     return instant.isoformat() if instant.tzinfo is None else instant.timestamp()
 

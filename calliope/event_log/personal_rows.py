@@ -74,7 +74,7 @@ def _decrypted(payload: bytes, keyring: Keyring) -> bytes | None:
     sealed = {key: value | {IN_PLACE: _ERASED} for key, value in fields if isinstance(value, dict) and SEALED in value}
     try:
         values = decode_data(opened(encode_data(sealed), keyring))
-    except (UnknownKeyError, ValueError):  # an encrypted copy from another journal; its row has the same bytes
+    except UnknownKeyError, ValueError:  # an encrypted copy from another journal; its row has the same bytes
         return None
     if _ERASED in values.values():
         values = dict.fromkeys(values, _ERASED)

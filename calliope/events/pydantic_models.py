@@ -43,7 +43,7 @@ def dumper_of(model_class: Any, bytes_max: int) -> Callable[[Any], Any]:
             encode_within(model, held_max, measure_into)
         except TooLargeError:
             raise TooLargeError(f"it has more than {held_max} bytes, at most {bytes_max} are allowed") from None
-        except (TypeError, ValueError, OverflowError, RecursionError):  # its serializer may know how to store that part
+        except TypeError, ValueError, OverflowError, RecursionError:  # its serializer may know how to store that part
             pass
         if type(model) is direct_class:
             data = model.__pydantic_serializer__.to_python(model, by_alias=True, round_trip=True, warnings=False)

@@ -84,7 +84,7 @@ class FailingCommands:
         stream = own_stream(self._journal, last.stream_id, ProcessEvent)
         try:
             later = await stream.query(after=last.sequence_number, skip_removed=True).run_collect()
-        except (CorruptRecordError, UnreadableEventError):  # then only the log tells how the command stands
+        except CorruptRecordError, UnreadableEventError:  # then only the log tells how the command stands
             later = []
         steps = [each for each in later if getattr(each, "command_id", None) == last.data.command_id]
         parked = Parked(last.position, last.type, last.stream_id, last.data.error, 0, follower)

@@ -49,7 +49,7 @@ async def _still_counts(journal: Journal, failure: RecordedEvent[JobFailed], run
         if await later.filter(lambda event: isinstance(event, JobSucceeded)).take(1).run_collect():
             return False
         job = await JobStreams(journal, run.scheduler).load(run.job_id)
-    except (CorruptRecordError, UnreadableEventError):  # the failure is the last run that is known
+    except CorruptRecordError, UnreadableEventError:  # the failure is the last run that is known
         return True
     if job is None or job.cancelled:
         return False

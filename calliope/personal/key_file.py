@@ -246,7 +246,7 @@ class KeyFile:
         try:
             count: int = self._connection.execute("SELECT count(*) FROM key").get
             destroyed_count = self._count_destroyed()
-        except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError):
+        except apsw.CorruptError, apsw.NotADBError, apsw.SQLError:
             return False
         self._key_count = max(self._key_count, count)
         return (count, destroyed_count) == (self._key_count, self._destroyed_count)
@@ -273,7 +273,7 @@ class KeyFile:
         while True:
             try:
                 work()
-            except (apsw.BusyError, apsw.LockedError):
+            except apsw.BusyError, apsw.LockedError:
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(0.01)

@@ -1,16 +1,13 @@
-"""Reads type hints in the same way on every version of Python."""
+"""Reads type hints, also behind aliases and with names that are not defined."""
 
 import typing
-from typing import Any, NewType, get_args, get_origin
-
-from typing_extensions import Format, TypeAliasType, get_annotations
-
-_ALIASES = (TypeAliasType, getattr(typing, "TypeAliasType", TypeAliasType))  # two classes in Python 3.12 to 3.14
+from annotationlib import Format, get_annotations
+from typing import Any, NewType, TypeAliasType, get_args, get_origin
 
 
 def is_alias(hint: Any) -> bool:
     """Return whether a hint is the name from a `type` statement, or a `TypeAliasType`."""
-    return isinstance(hint, _ALIASES)
+    return isinstance(hint, TypeAliasType)
 
 
 def unaliased(hint: Any) -> Any:

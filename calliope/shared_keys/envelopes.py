@@ -45,7 +45,7 @@ def secrets_in(envelope: bytes, private_key: bytes) -> list[bytes]:
     try:
         shared = receiver.exchange(X25519PublicKey.from_public_bytes(sender))
         content = _cipher(shared, sender, receiver.public_key().public_bytes_raw()).decrypt(_NONCE, encrypted, None)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         return []
     return [content[start : start + SECRET_BYTES] for start in range(0, len(content), SECRET_BYTES)]
 

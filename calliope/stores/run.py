@@ -145,7 +145,7 @@ def are_single_values(payloads: Sequence[bytes]) -> bool:
     """Return whether each payload is exactly one msgpack value. Only then can joined payloads be separated again."""
     try:
         values = _decode_values(array_of(len(payloads), payloads))
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return list(map(len, values)) == list(map(len, payloads))  # two payloads can also have the right total by accident
 

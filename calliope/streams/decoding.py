@@ -101,7 +101,7 @@ class RecordDecoder(Generic[T]):
         for record in records:
             try:
                 elements.append(self.decode(record))
-            except (EventError, KeyPendingError):
+            except EventError, KeyPendingError:
                 if elements:
                     break
                 raise
@@ -192,7 +192,7 @@ class Undelivered(Generic[T]):
             await self._decoder.prepare(self._run or RecordRun(self._records[:limit]))
         try:
             return self.take(limit)
-        except (MissingKeyError, KeyPendingError):
+        except MissingKeyError, KeyPendingError:
             await self._decoder.wait_for_keys(self._records[0], for_ever=for_ever)
         await self._decoder.prepare(RecordRun(self._records[:limit]))
         return self.take(limit)

@@ -73,7 +73,7 @@ def first_state(writer: str, counter: int, payloads: Sequence[bytes]) -> bytes |
         for dot, payload in enumerate(payloads, counter):  # with one writer, a stored dot is its counter
             _, _, _, (key, type_name, actions) = _read_update(payload)
             parts[key] = {type_name: (dot, _DUMPS[type_name](actions, dot))}
-    except (MalformedOperationError, LookupError, RecursionError, TypeError, ValueError):
+    except MalformedOperationError, LookupError, RecursionError, TypeError, ValueError:
         return None
     if len(parts) != len(payloads):  # a key was updated twice
         return None

@@ -221,7 +221,7 @@ def _is_whole_without(value: Crdt, writers: Collection[str]) -> bool:
     _drop(copied, writers)
     try:
         read = type(value).from_bytes(copied.to_bytes(), value.replica_id)
-    except (CrdtError, LookupError):
+    except CrdtError, LookupError:
         return False
     read._root.absorb(value.version)
     return read == value

@@ -93,7 +93,7 @@ def check_size(value: Any, *, is_stored: bool = True) -> None:
         if allowed is not UNLIMITED:
             allowed.refuse_size()
         raise TooLargeError(f"a value has at most {VALUE_BYTES_MAX} bytes, and this one has more") from None
-    except (TypeError, ValueError, OverflowError, RecursionError):  # copying meets the same part, and explains it
+    except TypeError, ValueError, OverflowError, RecursionError:  # copying meets the same part, and explains it
         return
     if size > _SMALL_BYTES and is_stored and allowed is not UNLIMITED:
         _current.set(allowed._replace(copied_bytes=allowed.copied_bytes + size))

@@ -264,6 +264,6 @@ def has_hash(value: Any) -> bool:
         if isinstance(value, tuple) or type(value) in NAMES:
             check_size(value, is_stored=False)  # the hash of far too large a value could take as long as a copy
         hash(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return True

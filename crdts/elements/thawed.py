@@ -51,7 +51,7 @@ class Thawed:
             return False
         try:
             return encode(list(values)) == encode(list(self._frozen.values()))
-        except (TypeError, ValueError, OverflowError, RecursionError):  # they are not plain
+        except TypeError, ValueError, OverflowError, RecursionError:  # they are not plain
             return False
 
     def items(self) -> Iterator[tuple[Any, Any, Contents]]:

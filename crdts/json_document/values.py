@@ -78,7 +78,7 @@ def _check_size(document: Any, name: str) -> None:
         is_too_large = len(encode_within(document, DOCUMENT_BYTES_MAX, _measure_into)) > DOCUMENT_BYTES_MAX
     except TooLargeError:
         is_too_large = True
-    except (TypeError, ValueError, OverflowError, RecursionError):  # `_plain` meets the same part, and explains it
+    except TypeError, ValueError, OverflowError, RecursionError:  # `_plain` meets the same part, and explains it
         return
     if is_too_large:
         raise TooLargeError(

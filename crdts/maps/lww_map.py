@@ -3,9 +3,7 @@
 import warnings
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from itertools import compress, islice, repeat
-from typing import Any, ClassVar, Self
-
-from typing_extensions import TypeVar
+from typing import Any, ClassVar, Self, TypeVar
 
 from crdts.causality.allowance import few
 from crdts.causality.encoded_value import EncodedValue

@@ -3,9 +3,7 @@
 
 import warnings
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
-from typing import Any, ClassVar, NoReturn, Self, get_origin, overload
-
-from typing_extensions import TypeVar
+from typing import Any, ClassVar, NoReturn, Self, TypeVar, get_origin, overload
 
 from crdts.causality.clock import Session
 from crdts.causality.encoded_value import EncodedValue, has_encoded

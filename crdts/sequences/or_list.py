@@ -18,9 +18,7 @@ those that the operation inserted.
 from collections.abc import Callable, Iterator
 from functools import partial
 from operator import itemgetter
-from typing import Any, ClassVar, Self, TypeAlias, overload
-
-from typing_extensions import TypeVar
+from typing import Any, ClassVar, Self, TypeAlias, TypeVar, overload
 
 from crdts.causality.clock import Dormant, Session
 from crdts.causality.operation import Operation

@@ -5,9 +5,7 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
-from typing import Any, ClassVar, Self
-
-from typing_extensions import TypeVar
+from typing import Any, ClassVar, Self, TypeVar
 
 from crdts.causality.allowance import few
 from crdts.causality.operation import Operation

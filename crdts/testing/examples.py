@@ -61,7 +61,7 @@ def run_long_examples(work: Callable[[st.DataObject], Iterable[object]], count: 
         try:
             for index, _ in enumerate(work(data)):
                 begun += index == 0
-        except (StopTest, UnsatisfiedAssumption):
+        except StopTest, UnsatisfiedAssumption:
             # Hypothesis would try hundreds of times. To stop anywhere else would make the draws look flaky to it.
             if begun >= _BEGUN_PER_EXAMPLE * count:
                 raise _Enough from None
@@ -69,6 +69,6 @@ def run_long_examples(work: Callable[[st.DataObject], Iterable[object]], count: 
 
     try:
         run_examples(st.data(), run, count, seed)
-    except (_Enough, Unsatisfiable):
+    except _Enough, Unsatisfiable:
         if not begun:
             raise

@@ -7,9 +7,7 @@ A deletion leaves the values alone, because a concurrent move may keep their nod
 # ruff: noqa: SLF001 - a tree drives the CRDTs in it by the parts that their authors write
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, ClassVar, Generic, Self, overload
-
-from typing_extensions import TypeVar
+from typing import Any, ClassVar, Generic, Self, TypeVar, overload
 
 from crdts.causality.allowance import UNLIMITED, allowance
 from crdts.causality.bounded import TooLargeError

@@ -44,7 +44,7 @@ def _address(folder: Path, server: "subprocess.Popen[bytes]") -> str:
         for file in folder.glob("*.ports"):
             try:
                 return str(json.loads(file.read_text())["nats"][0])
-            except (json.JSONDecodeError, LookupError):
+            except json.JSONDecodeError, LookupError:
                 break  # the server is still writing this file
         time.sleep(0.02)
     raise SystemExit((folder / "log").read_text()[-2000:])

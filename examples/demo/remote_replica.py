@@ -120,7 +120,7 @@ class RemoteReplica:
         try:
             await self._process.stdin.send(json.dumps({"number": number, "do": do, **arguments}).encode() + b"\n")
             await call.answered.wait()
-        except (anyio.BrokenResourceError, anyio.ClosedResourceError):
+        except anyio.BrokenResourceError, anyio.ClosedResourceError:
             pass
         finally:
             del self._calls[number]

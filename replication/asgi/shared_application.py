@@ -94,7 +94,7 @@ async def _until_served(path: Path) -> None:
     while True:
         try:
             await (await anyio.connect_unix(path)).aclose()
-        except (FileNotFoundError, ConnectionError):
+        except FileNotFoundError, ConnectionError:
             await anyio.sleep(POLLING_SECONDS / 10)
         else:
             return

@@ -30,7 +30,7 @@ async def forward_websocket(
     except aiohttp.WSServerHandshakeError as error:
         await refuse(scope, send, max(error.status, 400), f"the WebSocket was refused with the status {error.status}")
         return
-    except (NotServedError, CutOffError):
+    except NotServedError, CutOffError:
         await refuse(scope, send, 503, NOT_SERVED)
         return
     code: int = WSCloseCode.GOING_AWAY

@@ -99,5 +99,5 @@ def _age_in(text: str) -> timedelta | datetime:
         if match := re.fullmatch(r"(\d+)([shdw])", text):
             return timedelta(seconds=int(match[1]) * _UNIT_SECONDS[match[2]])
         return datetime.fromisoformat(text).astimezone()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise click.UsageError(f"--older-than must be like 90s, 12h, 30d, 52w or 2030-01-31, not {text!r}.") from None

@@ -123,6 +123,6 @@ def _has_half_a_character(content: bytes) -> bool:
         json.dumps(json.loads(content), ensure_ascii=False).encode()
     except UnicodeEncodeError:
         return True
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         pass
     return False

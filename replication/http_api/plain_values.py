@@ -66,7 +66,7 @@ def _typed_as_json(value: Any) -> Any:
     try:
         stored: EncodedValue = freeze(value)
         return {"typed_value": as_json(opened(stored))}
-    except (TypeError, ValueError, RecursionError):  # it is not a value of a CRDT, or its bytes are forged
+    except TypeError, ValueError, RecursionError:  # it is not a value of a CRDT, or its bytes are forged
         return {"unreadable": type(value).__name__}
 
 
@@ -123,7 +123,7 @@ def _typed_from_json(content: Any, depth: int) -> Any:
 def _bytes_from(content: Any) -> bytes:
     try:
         return base64.b64decode(content, validate=True)
-    except (TypeError, ValueError, binascii.Error):
+    except TypeError, ValueError, binascii.Error:
         raise ValueError(f'"base64" must be text in base64, not {content!r:.100}') from None
 
 
@@ -136,7 +136,7 @@ def _float_from(content: Any) -> float:
 def _time_from(content: Any) -> datetime:
     try:
         return datetime.fromisoformat(content)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError(f'"time" must be a date and time in ISO 8601, not {content!r:.100}') from None
 
 

@@ -131,7 +131,7 @@ async def _reaches_back(store: ReplicaStore, stamp: int) -> bool:
     return not store.floor
 
 
-async def changes_of(store: ReplicaStore, key: str, after: int = 0) -> AsyncGenerator[Versioned, None]:
+async def changes_of(store: ReplicaStore, key: str, after: int = 0) -> AsyncGenerator[Versioned]:
     """Yield the changes of a key that the log has after a position, in the order of the log."""
     position, is_complete = after, False
     while not is_complete:

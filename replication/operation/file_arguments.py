@@ -50,7 +50,7 @@ def known_size(source: Any) -> int:
     return end - source.seek(start)
 
 
-async def blocks_of(source: Any) -> AsyncGenerator[bytes, None]:
+async def blocks_of(source: Any) -> AsyncGenerator[bytes]:
     """Yield the bytes of an opened source, at most 1 MiB at a time."""
     if hasattr(source, "read"):  # first, because iterating over a stream gives lines of any length
         read = source.read

@@ -85,7 +85,7 @@ async def unsynced(store: ReplicaStore, log: WholeLog, confirmations: Confirmati
 def _changes_in(entry: LogEntry) -> list[Versioned]:
     try:
         return [change for change in entry.changes if change.items]
-    except (msgspec.MsgspecError, ValueError, RecursionError):  # a peer's entry, which the keys have set aside
+    except msgspec.MsgspecError, ValueError, RecursionError:  # a peer's entry, which the keys have set aside
         return []
 
 

@@ -64,9 +64,7 @@ def _report(error: Exception, progress: str) -> None:
         error.add_note(progress)
 
 
-async def _checked_chunks(
-    keys: RecordKeys[Any], rows: Iterable[Any] | AsyncIterable[Any]
-) -> AsyncGenerator[bytes, None]:
+async def _checked_chunks(keys: RecordKeys[Any], rows: Iterable[Any] | AsyncIterable[Any]) -> AsyncGenerator[bytes]:
     """Yield lines of JSON, one `NewRecord` in each. The garbage collector need not visit bytes."""
     chunk, number = bytearray(), 0
     async with aclosing(_each(rows)) as each:
@@ -91,7 +89,7 @@ def _checked_line(keys: RecordKeys[Any], row: Any, number: int) -> bytes:
         raise
 
 
-async def _each(rows: Iterable[Any] | AsyncIterable[Any]) -> AsyncGenerator[Any, None]:
+async def _each(rows: Iterable[Any] | AsyncIterable[Any]) -> AsyncGenerator[Any]:
     if isinstance(rows, AsyncIterable):
         async for row in rows:
             yield row

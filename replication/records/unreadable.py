@@ -31,7 +31,7 @@ def _typed(stored: Any, field: Field) -> Any:
     plain = msgspec.json.decode(form.to_json(stored))
     try:
         return msgspec.convert(plain, field.hint)
-    except (TypeError, ValueError, msgspec.ValidationError):
+    except TypeError, ValueError, msgspec.ValidationError:
         return plain
 
 

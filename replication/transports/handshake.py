@@ -298,7 +298,7 @@ def _checked(greeting: Greeting) -> Greeting:
 def _check_refusal(data: bytes) -> None:
     try:
         word, reason = _decode_refusal(data)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return
     if word == "refused" and reason == _REFUSAL_OF_VERSION_2:
         raise PeerRefusedError("", _versions_differ(2))

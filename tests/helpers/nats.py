@@ -272,7 +272,7 @@ class OwnServer:
         except urllib.error.HTTPError as refusal:  # the server is still starting
             refusal.close()
             return None
-        except (OSError, ValueError):  # the server is down
+        except OSError, ValueError:  # the server is down
             return None
 
     def check_that_it_runs(self) -> None:
@@ -293,7 +293,7 @@ class OwnServer:
         try:
             with socket.create_connection(("127.0.0.1", self._port), timeout=10) as connection:
                 greeting = json.loads(connection.makefile("rb").readline().removeprefix(b"INFO "))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
         if greeting["server_name"] != self.name:
             raise PortTakenError(f"another server has {self.address}")

@@ -61,7 +61,7 @@ def damaged_message(choices, data):
     try:
         plain = msgpack.unpackb(data, strict_map_key=False, use_list=False)
         return msgpack.packb(changed(choices, plain))
-    except (ValueError, TypeError, OverflowError):  # it was damaged too much already
+    except ValueError, TypeError, OverflowError:  # it was damaged too much already
         return damaged_bytes(choices, data)
 
 
@@ -132,7 +132,7 @@ def check_damaged_operation(cluster, choices):
     before = replica.copy()
     try:
         assert replica.apply(operation) in (True, False)
-    except (MalformedOperationError, CausalityError):
+    except MalformedOperationError, CausalityError:
         assert replica == before
         assert rendered(replica.value) == rendered(before.value)
     expect_usable(replica)
@@ -227,7 +227,7 @@ def peak_memory(decode, data):
     tracemalloc.start()
     try:
         decode(data)
-    except (MalformedOperationError, CausalityError):
+    except MalformedOperationError, CausalityError:
         pass
     finally:
         peak = tracemalloc.get_traced_memory()[1]
@@ -246,7 +246,7 @@ def count_calls(decode, data):
     sys.setprofile(note)
     try:
         decode(data)
-    except (MalformedOperationError, CausalityError):
+    except MalformedOperationError, CausalityError:
         pass
     finally:
         sys.setprofile(None)

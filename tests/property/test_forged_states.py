@@ -131,7 +131,7 @@ def take(replica, call, argument):
     before = replica.to_bytes()
     try:
         call(argument)
-    except (MalformedOperationError, CausalityError):
+    except MalformedOperationError, CausalityError:
         assert replica.to_bytes() == before
 
 

@@ -109,7 +109,7 @@ def test_an_accepted_value_reads_back_the_same(
         event_class = KINDS[kind](field_type)
         event = event_class(x=value)
         payload = checked_encoder(event_class, PAYLOAD_BYTES_MAX)(event)
-    except (EventEncodingError, TypeError, pydantic.ValidationError):
+    except EventEncodingError, TypeError, pydantic.ValidationError:
         return  # rejected: the value, or a union whose members cannot be told apart
     read = current_decoder(event_class).one(payload).x
     assert appearance(read) == appearance(with_floats_of(read, event.x))

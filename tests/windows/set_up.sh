@@ -19,13 +19,21 @@ if ! command -v wine >/dev/null || ! command -v objcopy >/dev/null; then
   $as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends wine wine64 binutils
 fi
 
-# 3.11, because later versions call functions that Wine 8 lacks.
-[ -e cpython/python.exe ] || micromamba create -y -q --platform win-64 -p "$folder/cpython" -c conda-forge python=3.11
+# 3.14 is the newest build for Windows that we could get from conda-forge.
+[ -e cpython/python.exe ] || micromamba create -y -q --platform win-64 -p "$folder/cpython" -c conda-forge python=3.14
 rm -rf cpython/lib cpython/bin  # a pip for Linux; Windows takes "lib" and "Lib" for one name
+
+# Python does without these functions, which Wine 8 lacks. Of what is new in Python 3.15, Calliope uses only `TypeForm`.
+rm -f cpython/DLLs/_wmi.pyd
+cat >cpython/Lib/sitecustomize.py <<'END'
+import _winapi, typing, typing_extensions
+del _winapi.CopyFile2
+typing.TypeForm = typing_extensions.TypeForm
+END
 
 # pip judges markers by this machine, so what only Windows needs is named: cffi, colorama, tzdata.
 python3 -m pip install -q --no-compile --no-warn-conflicts --upgrade --constraint "$lock" \
-  --platform win_amd64 --python-version 3.11 --only-binary :all: --target cpython/Lib/site-packages \
+  --platform win_amd64 --python-version 3.14 --only-binary :all: --target cpython/Lib/site-packages \
   aiohttp anyio apsw ifaddr msgpack msgspec typing-extensions yarl zeroconf cffi colorama tzdata \
   click rich nats-py cryptography 'psycopg[binary]' aiosqlite 'sqlalchemy[asyncio]' hypothesis pytest psutil
 

@@ -5,10 +5,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
-from typing import Any, Generic
+from typing import Any, Generic, TypeVar
 
 import anyio
-from typing_extensions import TypeVar
 
 from calliope.domain.jobs.events import JobFailed, JobSucceeded
 from calliope.domain.reacting.grace import with_grace

@@ -6,9 +6,7 @@ a row, and pending work is usually recent. So a start reads the journal backward
 
 from collections.abc import Callable, Collection, Sized
 from contextlib import suppress
-from typing import Any, TypeVar
-
-from typing_extensions import TypeForm
+from typing import Any, TypeForm, TypeVar
 
 from calliope.errors import CorruptRecordError, UnreadableEventError
 from calliope.events.recorded_event import RecordedEvent

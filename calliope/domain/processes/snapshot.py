@@ -5,9 +5,7 @@ are stored only once.
 """
 
 from dataclasses import dataclass
-from typing import Generic, TypeVar
-
-from typing_extensions import TypeForm
+from typing import Generic, TypeForm, TypeVar
 
 from calliope.domain.reacting.carried import Carried
 from calliope.event import event

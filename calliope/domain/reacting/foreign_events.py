@@ -8,9 +8,7 @@ sequence number. An unknown type that begins with `calliope.` is still an error:
 import logging
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, TypeVar
-
-from typing_extensions import TypeForm
+from typing import Any, TypeForm, TypeVar
 
 from calliope.events.codec import EventCodec
 from calliope.events.recorded_event import RecordedEvent

@@ -106,7 +106,7 @@ class TimeReader:
                 return _in_format(str(text).strip(), self._format, self._offsets)
             except UnclearValueError:
                 raise
-            except (ValueError, OverflowError, re.error):
+            except ValueError, OverflowError, re.error:
                 raise UnclearValueError(f"it does not fit the time format {self._format!r}", TIME_FORMAT) from None
         if type(text) is not str:
             raise ValueError("it is not text")

@@ -130,7 +130,7 @@ class _Document:
             text = attributes.get("value", "")
             try:
                 value = _VALUES[name](text.strip() if name != "string" else text)
-            except (KeyError, ValueError):
+            except KeyError, ValueError:
                 raise self._problem(f"has the value {text!r:.100}, which is not of type {name}") from None
         self._open.append(_Element(name, key, value, self._parser.CurrentLineNumber, size_before))
 

@@ -42,7 +42,7 @@ def with_offsets(value: Any) -> Any:
     """Return plain data that is stored as the value is, but for times, which keep their UTC offset."""
     try:
         return _converter_of(type(value))(value)
-    except (AttributeError, TypeError, RecursionError):  # msgspec leaves out fields that are not set, and goes deeper
+    except AttributeError, TypeError, RecursionError:  # msgspec leaves out fields that are not set, and goes deeper
         return _converted_by_msgspec(value)
 
 

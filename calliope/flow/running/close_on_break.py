@@ -10,7 +10,7 @@ inlet from other code) goes through `foreign`:
 
 * On asyncio it starts immediately, as a task of its own, so that timeouts inside it belong to that task. Most such
   code never waits; then everything is closed before the statement after the loop. If it has to wait, it continues in
-  that task. (Python 3.12 calls this an eager task. "Extending asyncio" documents `_enter_task` and `_leave_task` for
+  that task. (asyncio calls this an eager task. "Extending asyncio" documents `_enter_task` and `_leave_task` for
   this purpose.)
 * Trio cannot move a started coroutine into a task, so a system task closes it as soon as the event loop runs that
   task. Trio does the same with a dropped async generator.
@@ -149,7 +149,7 @@ class _Started:
     async def rest(self) -> None:
         await self
 
-    def __await__(self) -> Generator[Any, Any, None]:
+    def __await__(self) -> Generator[Any, Any]:
         while not self._ended:
             try:
                 sent = yield self._waiting_for

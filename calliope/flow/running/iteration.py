@@ -28,21 +28,17 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
         return self
 
     async def __anext__(self) -> T:
-        try:
-            while True:
-                try:
-                    for element in self._elements:
-                        return element
-                except BaseException as error:  # a lazy chunk calls the functions of its stages only now
-                    self._elements = iter(())
-                    await self._chunks.end_with(error)
-                    raise
-                if not (chunk := await self._chunks.next()):
-                    raise StopAsyncIteration
-                self._elements = iter(chunk)
-        finally:
-            # On Python 3.12 and 3.13, an error that a stage keeps refers to this frame, even after the frame has ended.
-            del self
+        while True:
+            try:
+                for element in self._elements:
+                    return element
+            except BaseException as error:  # a lazy chunk calls the functions of its stages only now
+                self._elements = iter(())
+                await self._chunks.end_with(error)
+                raise
+            if not (chunk := await self._chunks.next()):
+                raise StopAsyncIteration
+            self._elements = iter(chunk)
 
     async def aclose(self) -> None:
         """Close everything upstream, and drop the elements that were pulled but not returned yet."""

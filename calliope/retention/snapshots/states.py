@@ -93,7 +93,7 @@ async def _decrypted(box: bytes, keyring: Keyring | None) -> bytes:
     await keyring.fetch(keys_in(box))
     try:
         content: bytes = keyring.decrypted(box)
-    except (UnknownKeyError, KeyPendingError):
+    except UnknownKeyError, KeyPendingError:
         if keyring.arrivals is not None:
             await keyring.arrivals.wait_for(keys_in(box), for_ever=False)
             await keyring.fetch(keys_in(box))

@@ -1,6 +1,6 @@
 """Notice a cancellation that a user's function has absorbed, or has replaced with an error.
 
-asyncio cancels a task only once. On Python 3.11, `asyncio.wait_for` drops that cancellation if its result arrives at
+asyncio cancels a task only once. A library's own timeout can drop that cancellation if its result arrives at
 the same moment, and a rollback that fails raises its own error instead. A stream would then go on for ever.
 
 Two simpler ways fail. A cancel scope repeats the cancellation at each wait, so it cuts off a clean-up that waits.

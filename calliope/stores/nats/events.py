@@ -81,7 +81,7 @@ class NatsEvents(NatsLog):
             await pauses.pause()
         return await read()
 
-    async def between(self, subject: str, first: int, last: int) -> AsyncGenerator[Raw, None]:
+    async def between(self, subject: str, first: int, last: int) -> AsyncGenerator[Raw]:
         """Yield the messages that match a filter, from one sequence number to another."""
         # A request cannot name an end. So with a filter, which may match few messages, the first requests are small.
         left, count = 1, ANSWER_MESSAGES_MAX if subject == self.everything else 8

@@ -154,7 +154,7 @@ class NatsWriter:
                 return False
             messages = [(subject, each.messages()[0], expected) for subject, each, expected in lacking]
             last = await self.publisher.publish_together(messages, None, check=check)
-        except (StaleEndError, StorageError):  # a server may refuse a batch, and still accept each of its messages
+        except StaleEndError, StorageError:  # a server may refuse a batch, and still accept each of its messages
             return False
         if last is None:
             return False

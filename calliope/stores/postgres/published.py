@@ -54,7 +54,7 @@ def _try_to_run(connection: Connection, statement: str) -> str:
         with connection.transaction():
             connection.execute(f"SET LOCAL lock_timeout = {LOCK_MILLISECONDS}".encode())
             connection.execute(statement.encode())
-    except (errors.LockNotAvailable, errors.QueryCanceled, errors.DeadlockDetected):
+    except errors.LockNotAvailable, errors.QueryCanceled, errors.DeadlockDetected:
         return "another session kept it locked"
     except (errors.InsufficientPrivilege, errors.RaiseException) as error:  # an event trigger may forbid all DDL
         return f"the server refused that ({error.diag.message_primary})"

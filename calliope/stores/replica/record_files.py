@@ -42,7 +42,7 @@ def files_in(folder: Path) -> list[Path]:
     """Return the complete files in a folder, which may be missing."""
     try:
         return sorted(path for path in folder.iterdir() if is_id(path.name))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
 
 

@@ -107,5 +107,5 @@ def listed_rows(
 def _numbers(types: int | bytes) -> set[int]:
     try:
         return {types} if isinstance(types, int) else set(_decode_types(types))
-    except (msgspec.DecodeError, TypeError):
+    except msgspec.DecodeError, TypeError:
         return {ANY_TYPE}

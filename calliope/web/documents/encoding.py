@@ -80,7 +80,7 @@ class Reader:
         data = self.block()
         try:
             values = [json.loads(data.decode(), parse_constant=int)]  # `int` refuses NaN, as JavaScript does
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise DamagedError("a value is not JSON") from None
         for _ in range(NESTING_MAX):
             members = list[object]()

@@ -90,7 +90,7 @@ def time_in_words(microseconds: float) -> str:
     """Return a time since 1970 UTC in ISO 8601, or as a number if no calendar has it."""
     try:
         return (EPOCH + timedelta(microseconds=microseconds)).isoformat()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return str(microseconds)
 
 

@@ -49,7 +49,7 @@ def _removed_keys(state: bytes) -> list[str]:
         parts = _decode_record(state)[-1]
         # The part without a name has the plain fields, so its keys are the names of fields.
         maps = [_decode_map(types["LWWMap"][1]) for name, types in parts.items() if name and "LWWMap" in types]
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return []
     # An assignment has a timestamp and a value, a removal only the timestamp.
     return [key for each in maps for key, writes in each.items() if all(len(write) == 1 for write in writes.values())]

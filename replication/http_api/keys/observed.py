@@ -139,5 +139,5 @@ def _named_by(value: Any, asked: OperationRequest) -> Any:
         if type_name == "RichText":
             value = "".join(piece["insert"] for piece in value)
         return part_of(value, *(arguments[:1] if method == "move" else arguments), unit=asked.offsets)
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return None

@@ -34,7 +34,7 @@ class ComparedKey(NamedTuple):
     values: tuple[Crdt, Crdt] | None = None
 
 
-async def compared_keys(first: Journal, second: Journal) -> AsyncGenerator[ComparedKey, None]:
+async def compared_keys(first: Journal, second: Journal) -> AsyncGenerator[ComparedKey]:
     """Yield the keys and records of two open journals in order, each with the outcome of its comparison.
 
     Nodes may run on the journals. A key that changes meanwhile then counts as behind.
@@ -47,7 +47,7 @@ async def compared_keys(first: Journal, second: Journal) -> AsyncGenerator[Compa
             yield _compared(one, other)
 
 
-async def _keys_of_users(journal: Journal) -> AsyncGenerator[FoundKey, None]:
+async def _keys_of_users(journal: Journal) -> AsyncGenerator[FoundKey]:
     async with aclosing(found_keys(journal, values=True)) as keys:
         async for found in keys:
             if found.exists and (found.key.startswith((form.PREFIX, DOCUMENTS)) or not is_hidden(found.key, "")):

@@ -110,7 +110,7 @@ class IndexFile:
             is_index = connection.pragma("application_id") == APPLICATION_ID or (
                 was_an_index and connection.table_exists(None, "_collection")
             )
-        except (apsw.CorruptError, apsw.NotADBError):
+        except apsw.CorruptError, apsw.NotADBError:
             is_index = was_an_index
         finally:
             connection.close()

@@ -96,7 +96,7 @@ def read_manifest(folder: Path) -> Manifest:
         if (found := msgspec.json.decode(stored, type=_Format).format) not in (FORMAT, FORMAT_WITH_FILES):
             raise SpaceError(f"{folder} has the format {found}, but this release reads only 1 and 2")
         return msgspec.json.decode(stored, type=Manifest)
-    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
+    except FileNotFoundError, NotADirectoryError, msgspec.DecodeError:
         advice = "".join(f"; name one of the backups in it, such as {newest}" for newest in backups_in(folder)[:1])
         raise SpaceError(f"{folder} has no valid {MANIFEST}, so nothing was changed{advice}") from None
 
@@ -134,7 +134,7 @@ def share(earlier: Path, part: Path, stamp: str) -> bool:
         check(earlier)
         shutil.copytree(earlier, part, copy_function=os.link)
         sync_folders(part)
-    except (OSError, SpaceError, msgspec.DecodeError):
+    except OSError, SpaceError, msgspec.DecodeError:
         shutil.rmtree(part, ignore_errors=True)
         return False
     return True

@@ -91,7 +91,7 @@ async def test_damage_of_bases_is_reported_or_harmless(folder_in_memory: Path) -
         is_verified = not verify_journal(path).damages
         try:
             assert await with_long_versions(path) == source.contents, done
-        except (CorruptJournalError, JournalFormatError):
+        except CorruptJournalError, JournalFormatError:
             assert not is_verified, done
             reported += 1
         shutil.rmtree(path.parent)

@@ -118,7 +118,7 @@ class Service:
         while True:
             try:
                 await write(request)
-            except (StorageError, JournalBusyError):
+            except StorageError, JournalBusyError:
                 pass
             else:
                 acknowledged.append(request)

@@ -47,7 +47,7 @@ class _Steps:
         await self._driven(cancel, resuming)
 
     @generator_coroutine
-    def _driven(self, cancel: Callable[[], object], resuming: bool) -> Generator[Any, Any, None]:
+    def _driven(self, cancel: Callable[[], object], resuming: bool) -> Generator[Any, Any]:
         resume: Callable[[Any], Any] = self._operation.send
         value: Any = None
         waits = 0

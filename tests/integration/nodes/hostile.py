@@ -56,7 +56,7 @@ async def told_in_greeting(address: str, stranger: Handshake, *, version: int | 
             said.append(arrived.data)
             try:
                 answer = stranger.receive(arrived.data)
-            except (PeerRefusedError, MalformedMessageError):
+            except PeerRefusedError, MalformedMessageError:
                 continue
             if answer is not None:
                 await made.send_bytes(answer)

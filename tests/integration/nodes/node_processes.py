@@ -97,7 +97,7 @@ class ReplicaProcess:
         while True:
             try:
                 said = pipe.recv()
-            except (EOFError, OSError):  # the process has exited, or was killed in the middle of its output
+            except EOFError, OSError:  # the process has exited, or was killed in the middle of its output
                 return
             if "acknowledged" in said:
                 with self._promised:

@@ -23,7 +23,7 @@ on_asyncio = pytest.mark.event_loops("asyncio")
 
 def play(folder: Path, story: str, url: str, token: str, other_url: str = "") -> None:
     """Run stories with the client that a server gives to a caller without a token."""
-    assert shutil.which("node"), "this test needs Node.js 20"
+    assert shutil.which("node"), "this test needs Node.js 26"
     with build_opener(ProxyHandler({})).open(f"{url}/client.js", timeout=PATIENCE) as response:
         (folder / "client.mjs").write_bytes(response.read())
     stories = shutil.copy(Path(__file__).with_name("client_stories.mjs"), folder)

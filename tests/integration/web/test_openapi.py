@@ -101,7 +101,7 @@ async def run_in(folder, *command):
 
 @pytest.mark.soak
 async def test_a_generated_typescript_client_runs_through_a_proxy_and_our_own_client_has_strict_types(tmp_path):
-    assert shutil.which("npm"), "this test needs Node.js and npm: `apt-get install nodejs npm`"
+    assert shutil.which("npm"), "this test needs Node.js 26 and npm"
     folder = shutil.copytree(Path(__file__).with_name("typescript"), tmp_path / "client")
     run = partial(run_in, folder)
     await run("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund")

@@ -67,7 +67,7 @@ class Process:
         _busy.add(self.name)
         try:
             await action()
-        except (Killed, BaseExceptionGroup, Exception):
+        except Killed, BaseExceptionGroup, Exception:
             if not self.is_dead:
                 raise
         finally:

@@ -138,7 +138,7 @@ class ClubStory(Club):
             earlier = [each for each in self.history.of_aggregate(stream_id) if each.position <= fact.position]
             try:
                 loaded = await cards.load(stream_id, position=fact.position)
-            except (EventsRemovedError, AggregateClosedError):
+            except EventsRemovedError, AggregateClosedError:
                 assert not fact.is_in_aggregate or not all(each.is_readable for each in earlier)
             else:
                 assert fact.is_in_aggregate, f"{stream_id} is gone, but has the earlier state {loaded}"

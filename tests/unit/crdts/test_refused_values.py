@@ -3,10 +3,9 @@
 from dataclasses import dataclass, make_dataclass
 from enum import IntEnum, IntFlag, StrEnum, auto
 from http import HTTPStatus
-from typing import Annotated, NamedTuple, NewType
+from typing import Annotated, NamedTuple, NewType, TypeAliasType
 
 import pytest
-from typing_extensions import TypeAliasType
 
 from calliope.personal import Personal, personal
 from crdts import RGA, GSet, Json, LWWMap, LWWRegister, MVRegister, ORMap, ORSet, PNCounter, RWSet, storable

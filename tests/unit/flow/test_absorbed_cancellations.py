@@ -154,7 +154,7 @@ async def old_timeout() -> None:
 
 
 async def failing_group() -> None:
-    """On Python 3.11, this leaves `Task.cancelling()` raised too."""
+    """A task group cancels the task that owns it when a child fails."""
 
     async def fail() -> None:
         raise ConnectionError

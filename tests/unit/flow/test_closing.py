@@ -413,8 +413,8 @@ async def test_an_iterator_may_be_dropped_in_another_thread(live: Probe) -> None
 async def test_streams_work_under_a_task_factory_that_starts_tasks_at_once(
     stage: Pipeline, live: Probe, other: Probe, anyio_backend: str
 ) -> None:
-    if anyio_backend == "trio" or not hasattr(asyncio, "eager_task_factory"):
-        return  # added in Python 3.12
+    if anyio_backend == "trio":
+        return  # trio has no task factories
     loop = asyncio.get_running_loop()
     loop.set_task_factory(asyncio.eager_task_factory)
     try:

@@ -17,8 +17,6 @@ from calliope.streams.saved_state import OutdatedStateError, decoded_state, enco
 
 pytestmark = pytest.mark.anyio
 
-from_3_12 = pytest.mark.skipif(sys.version_info < (3, 12), reason="the type statement needs Python 3.12")
-from_3_14 = pytest.mark.skipif(sys.version_info < (3, 14), reason="deferred annotations need Python 3.14")
 
 IMPORTS = """
 from dataclasses import dataclass
@@ -35,7 +33,7 @@ NUMBERS = count()
 
 @pytest.fixture
 def program(monkeypatch):
-    """Run source text as a module. Python 3.11 could not import a file with this syntax."""
+    """Run source text as a module."""
 
     def run(*parts: str) -> ModuleType:
         module = ModuleType(f"program_{next(NUMBERS)}")
@@ -53,10 +51,10 @@ def program(monkeypatch):
         "Email = TypeAliasType('Secret', Annotated[T, MARK], type_params=(U, T))[int, str]",
         "Email = NewType('Email', Annotated[str, MARK])",
         "Email = Annotated[TypeAliasType('Address', Annotated[str, MARK]), 'a remark']",
-        pytest.param("type Email = Annotated[str, MARK]", marks=from_3_12),
-        pytest.param("type Text = str\nEmail = Annotated[Text, MARK]", marks=from_3_12),
-        pytest.param("type Secret[V] = Annotated[V, MARK]\ntype Email = Secret[str]", marks=from_3_12),
-        pytest.param("type Same[V] = V\nEmail = Same[Annotated[str, MARK]]", marks=from_3_12),
+        "type Email = Annotated[str, MARK]",
+        "type Text = str\nEmail = Annotated[Text, MARK]",
+        "type Secret[V] = Annotated[V, MARK]\ntype Email = Secret[str]",
+        "type Same[V] = V\nEmail = Same[Annotated[str, MARK]]",
     ],
 )
 def test_a_mark_behind_another_name_counts(program, email):
@@ -64,7 +62,6 @@ def test_a_mark_behind_another_name_counts(program, email):
     assert (mark.attribute, mark.forgotten) == ("email", "")
 
 
-@from_3_12
 async def test_events_with_type_statements_are_stored_encrypted_and_forgotten(program, tmp_path):
     shop = program(
         "type Email = Annotated[str, MARK]", REGISTERED, "@dataclass\nclass Left: ...\ntype Event = Registered | Left"
@@ -85,8 +82,8 @@ async def test_events_with_type_statements_are_stored_encrypted_and_forgotten(pr
         "Email = TypeVar('Email', bound=Annotated[str, MARK])",
         "Email = list[NewType('Address', Annotated[str, MARK])]",
         "Email = NewType('Email', list[Annotated[str, MARK]])",
-        pytest.param("type Email = list[Annotated[str, MARK]]", marks=from_3_12),
-        pytest.param("type Tree[V] = list[Tree[V]] | Annotated[V, MARK]\nEmail = Tree[str]", marks=from_3_12),
+        "type Email = list[Annotated[str, MARK]]",
+        "type Tree[V] = list[Tree[V]] | Annotated[V, MARK]\nEmail = Tree[str]",
     ],
 )
 def test_a_mark_inside_a_field_is_rejected(program, email):
@@ -126,7 +123,7 @@ async def test_events_that_were_stored_while_their_mark_was_ignored_still_read(p
         assert await stream.query().run_collect() == [shop.Registered("17", "ada")]
 
 
-@pytest.mark.parametrize("unknown", ["'Unknown'", pytest.param("Unknown", marks=from_3_14)])
+@pytest.mark.parametrize("unknown", ["'Unknown'", "Unknown"])
 async def test_an_unknown_name_in_another_field_does_not_hide_a_mark(program, unknown, tmp_path):
     shop = program("Email = Annotated[str, MARK]", f"{REGISTERED}\n    other: {unknown} = None")
     with pytest.raises(TypeError, match="personal fields of Registered cannot be found"):
@@ -136,14 +133,12 @@ async def test_an_unknown_name_in_another_field_does_not_hide_a_mark(program, un
             await journal.event_stream("customers", shop.Registered).persist(shop.Registered("17", "ada@example.org"))
 
 
-@from_3_12
 def test_an_alias_may_contain_itself(program):
     ints, texts = (program(f"type Tree[V] = list[Tree[V]] | V\nTotal = Tree[{t}]", BASKET) for t in ("int", "str"))
     assert marks_of(ints.Basket) == ()
     assert shape_of(ints.Basket) != shape_of(texts.Basket)
 
 
-@from_3_12
 def test_a_snapshot_is_outdated_when_the_type_behind_an_alias_changes(program):
     saved = encoded_state(program("type Total = int", BASKET).Basket(3), 1)
     assert decoded_state(saved, program("Total = int", BASKET).Basket, StoredType("Basket", 1), 1).total == 3

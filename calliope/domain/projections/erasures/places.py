@@ -38,7 +38,7 @@ def lasting(place: str) -> tuple[Any, ...]:
     """Return the values of a place that stay as long as the view does; none if the place is unknown."""
     try:
         return tuple(literal_eval(place)[2:])
-    except (SyntaxError, TypeError, ValueError):
+    except SyntaxError, TypeError, ValueError:
         return ()
 
 
@@ -47,7 +47,7 @@ def has_file(place: str) -> bool | None:
     try:
         _, name = lasting(place)
         here, exists = place_of(Path(name)), Path(name).exists()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return exists if here == place or (exists and lasting(here) == lasting(place)) else None
 

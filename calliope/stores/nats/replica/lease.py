@@ -78,7 +78,7 @@ class NatsLease:
         try:
             async with self._turn:
                 renewed = await self._renewed(self._sequence)
-        except (CalliopeError, NoAnswerError):
+        except CalliopeError, NoAnswerError:
             return
         if not renewed:
             raise taken_over(self._address)
@@ -92,7 +92,7 @@ class NatsLease:
             async with self._turn:
                 if not await self._released() and await self._renewed(self._sequence):  # the notes may have gone back
                     await self._released()
-        except (CalliopeError, NoAnswerError):
+        except CalliopeError, NoAnswerError:
             return
 
     async def _released(self) -> bool:

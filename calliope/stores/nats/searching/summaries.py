@@ -70,7 +70,7 @@ class NatsSummaries:
         while True:
             try:
                 sequence, note = await self._newest()
-            except (CorruptJournalError, msgspec.DecodeError):  # without this witness, no summary can be trusted
+            except CorruptJournalError, msgspec.DecodeError:  # without this witness, no summary can be trusted
                 await self._notes.purge(self._subjects.summaries, doing="to delete summaries")
                 return 0, 0
             if await self._is_true(note):

@@ -131,7 +131,7 @@ def _delete_ids_and_tags(connection: Connection, stream: int, rows: Sequence[_De
     """Delete by the names in the rows, because these tables have no index by position."""
     try:
         described = [(decode_attributes(row.attributes), row.last) for row in rows if row.attributes]
-    except (msgspec.DecodeError, UnicodeDecodeError):  # a damaged row can be removed too, slowly
+    except msgspec.DecodeError, UnicodeDecodeError:  # a damaged row can be removed too, slowly
         connection.execute("DELETE FROM event_key WHERE stream = %s AND position <= %s", (stream, rows[-1].last))
         connection.execute("DELETE FROM event_tag WHERE position = ANY (%s)", ([row.last for row in rows],))
         return

@@ -112,7 +112,7 @@ def identity_of(path: str | int) -> Identity | None:
     """Return which file is at a path, or has a descriptor; None if there is none."""
     try:
         status = os.stat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return status.st_dev, status.st_ino
 

@@ -101,7 +101,7 @@ class _Watcher:
         try:
             descriptors.append(os.eventfd(0))  # type: ignore[attr-defined, unused-ignore]
             threading.Thread(target=self._work, args=descriptors, name="calliope-file-watch", daemon=True).start()
-        except (OSError, RuntimeError):  # the process has no descriptor or no thread to spare
+        except OSError, RuntimeError:  # the process has no descriptor or no thread to spare
             for descriptor in descriptors:
                 os.close(descriptor)
             return False

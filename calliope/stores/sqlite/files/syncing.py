@@ -10,13 +10,12 @@ Reads and writes keep the GIL. Most take microseconds, and getting it back from 
 import errno
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Buffer, Callable
 from contextlib import suppress
 from io import FileIO
 from pathlib import Path
 
 import apsw
-from typing_extensions import Buffer
 
 from calliope.stores.files import sync_folder
 from calliope.stores.sqlite.files.borrowed import Borrowed, identity_of

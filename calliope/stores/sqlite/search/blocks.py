@@ -89,13 +89,13 @@ class Summaries:
             return None
         try:
             summary = summary_of(*columns)
-        except (msgspec.DecodeError, TypeError):
+        except msgspec.DecodeError, TypeError:
             return None
         if len(self._unsaved) < UNSAVED_MAX:
             self._unsaved[block] = encode_summary(block, summary)
         return summary
 
-    def starting_at(self, connection: apsw.Connection, block: int, step: int) -> Generator[Summary, None, None]:
+    def starting_at(self, connection: apsw.Connection, block: int, step: int) -> Generator[Summary]:
         """Yield the summaries of consecutive blocks, upwards (`step` 1) or downwards (-1), until a block has none."""
         with closing(_stored(connection, block, step)) as stored:
             stored_block, stored_data = next(stored, (None, b""))
@@ -123,7 +123,7 @@ def save_summaries(connection: apsw.Connection, summaries: Sequence[tuple[int, b
     connection.executemany(f"INSERT OR REPLACE INTO event_block SELECT ?, ? WHERE {_HAS_ROWS}", rows)
 
 
-def _stored(connection: apsw.Connection, block: int, step: int) -> Generator[tuple[int, bytes], None, None]:
+def _stored(connection: apsw.Connection, block: int, step: int) -> Generator[tuple[int, bytes]]:
     if has_block_table(connection):
         order = "block >= ? ORDER BY block" if step > 0 else "block BETWEEN 0 AND ? ORDER BY block DESC"
         with closing(connection.execute(f"SELECT block, summary FROM event_block WHERE {order}", (block,))) as rows:

@@ -64,7 +64,7 @@ class TypeIndexer:
         try:
             end = end_of_index(connection)
             return (end, step_from(connection, end, self.end)) if end < self.end else None
-        except (apsw.Error, OSError, CorruptJournalError):  # writing goes on; a search reports the error
+        except apsw.Error, OSError, CorruptJournalError:  # writing goes on; a search reports the error
             return None
 
     def save(self, connection: apsw.Connection, end: int, step: Step) -> None:

@@ -89,9 +89,7 @@ class Scanner:
                 raise
             return False
 
-    def _rows(
-        self, selection: Selection, spans: Iterable[Span], order: str
-    ) -> Generator[list[StoredRecord], None, None]:
+    def _rows(self, selection: Selection, spans: Iterable[Span], order: str) -> Generator[list[StoredRecord]]:
         """Yield the checked records of each row that may match."""
         reader_of = self._row_readers.of
         for span in spans:

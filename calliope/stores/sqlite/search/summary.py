@@ -98,7 +98,7 @@ def checked_body(block: int, data: bytes) -> bytes:
 
 
 def _checksum(block: int, body: bytes) -> bytes:
-    # The index of types has negative numbers. `crc32` would cut them in the same way, but warns since Python 3.15.
+    # The index of types has negative numbers. `crc32` would cut them in the same way, but with a warning.
     return crc32(body, block & 0xFFFF_FFFF).to_bytes(_CHECKSUM_BYTES, "little")
 
 

@@ -91,7 +91,7 @@ def by_the_rule(event: Any, decode: Any) -> bytes | None:
         if first_change(event, decode(payload)) is not None:
             payload = msgspec.msgpack.encode(times_to_text(msgspec.to_builtins(data, builtin_types=kept)))
         return payload if first_change(event, decode(payload)) is None else None
-    except (TypeError, ValueError, msgspec.ValidationError):
+    except TypeError, ValueError, msgspec.ValidationError:
         return None
 
 

@@ -3,13 +3,12 @@
 from abc import ABC
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, Generic, NamedTuple, TypedDict, TypeVar
+from typing import Any, Generic, NamedTuple, TypeAliasType, TypedDict, TypeVar
 
 import attrs
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
 
 from calliope import (
     EventDecodingError,

@@ -6,14 +6,14 @@ from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeAliasType, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
 import pydantic
 import pytest
 from pydantic.alias_generators import to_camel
-from typing_extensions import TypeAliasType, TypedDict
+from typing_extensions import TypedDict
 
 from calliope import EventDecodingError, Journal, UntypedEvent, event, upcast
 from calliope.events.defaults import checking

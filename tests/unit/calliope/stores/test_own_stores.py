@@ -1,6 +1,5 @@
 """A store of a user's own need not inherit from `Store`: it may stand alone, or wrap or subclass a store of ours."""
 
-import sys
 from dataclasses import dataclass
 
 import pytest
@@ -109,7 +108,7 @@ async def test_a_program_reaches_its_wrapper_through_the_journal():
 def test_a_wrapper_has_no_ability_that_the_store_in_it_lacks():
     store = as_store(Audited(MemoryStore()))
     assert (store.can_append_in_order, store.can_continue_log, store.is_on_server) == (False, False, False)
-    assert store.can_append_jointly == store.can_replicate == (sys.version_info < (3, 12))
+    assert (store.can_append_jointly, store.can_replicate) == (False, False)
 
 
 async def test_a_method_that_is_replaced_after_the_opening_is_used():

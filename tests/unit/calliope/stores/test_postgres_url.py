@@ -77,7 +77,7 @@ def test_every_url_that_libpq_accepts_has_the_same_parts(pieces: list[str]) -> N
     url = "postgresql://" + "".join(pieces)
     try:
         expected = conninfo_to_dict(url)
-    except (psycopg.ProgrammingError, UnicodeDecodeError):
+    except psycopg.ProgrammingError, UnicodeDecodeError:
         return
     if not re.fullmatch(r"[\d,]*", expected.get("port", "")):  # libpq refuses it when it connects
         return

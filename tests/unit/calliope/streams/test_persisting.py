@@ -1,6 +1,5 @@
 """`persist` names the argument that it rejects, on every store, and writes nothing."""
 
-import sys
 from enum import StrEnum
 from types import MappingProxyType
 from uuid import UUID
@@ -35,8 +34,8 @@ class Label(StrEnum):
 
 RECURSIVE: dict[str, object] = {}
 RECURSIVE["itself"] = RECURSIVE
-# Since Python 3.14, only the size of the stack limits the encoder's depth. So it can reach the limit on bytes first.
-ENDLESS = "it is nested more than 500" + (f"|.* at most {METADATA_BYTES_MAX}" if sys.version_info >= (3, 14) else "")
+# Only the size of the stack limits the encoder's depth. So it can reach the limit on bytes first.
+ENDLESS = f"it is nested more than 500|.* at most {METADATA_BYTES_MAX}"
 
 DEEP: list[object] = []
 for _ in range(NESTING_MAX):

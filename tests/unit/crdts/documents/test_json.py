@@ -180,7 +180,7 @@ def containing_itself(filler_count):
 
 
 # A ring exceeds both limits. The error depends on how deep Python lets the encoder go before it has too many bytes.
-# Since 3.14, only the size of the stack limits that depth, so even a small ring can be too large first.
+# Only the size of the stack limits that depth, so even a small ring can be too large first.
 A_RING = r"document\['one'\].*contains itself"
 EITHER_LIMIT = f"{A_RING}|at most {DOCUMENT_BYTES_MAX} bytes"
 
@@ -192,7 +192,7 @@ REFUSED = {
     "a large int": (lambda: {"a": 2**64}, ValueError, r"document\['a'\] .*64 bits"),
     "a surrogate": (lambda: {"notes": "\ud800"}, ValueError, r"document\['notes'\] .*surrogate"),
     "too deep": (lambda: nested(33), ValueError, "over 32 deep"),
-    "a small ring": (lambda: containing_itself(0), ValueError, A_RING if sys.version_info < (3, 14) else EITHER_LIMIT),
+    "a small ring": (lambda: containing_itself(0), ValueError, EITHER_LIMIT),
     "a large ring": (lambda: containing_itself(1000), ValueError, EITHER_LIMIT),
     "too large": (lambda: [[["x" * 1000] * 1000] * 1000] * 1000, ValueError, f"at most {DOCUMENT_BYTES_MAX} bytes"),
 }

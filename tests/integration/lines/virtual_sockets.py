@@ -100,4 +100,7 @@ async def relay_to(
         server.close()
         for task in relay.tasks:
             task.cancel()
-        await asyncio.gather(*relay.tasks)
+        # If a pump fails at this moment, its task group cancels the task again, and the task ends as cancelled.
+        for ending in await asyncio.gather(*relay.tasks, return_exceptions=True):
+            if isinstance(ending, Exception):
+                raise ending

@@ -9,11 +9,13 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
+from calliope.runtime.event_loop import EventLoop
 from crdts import RGA, GCounter, ORSet, PNCounter
 from replication import KeyHistory, QuorumTimeoutError, RequestId
 from replication.asgi import SharedReplicator
 from replication.asgi.key_calls import COUNT, KeyCalls
 from replication.engine.agreement import CoreAgreement
+from replication.keys.writes.fetching import Fetching
 from replication.transports.memory import MemoryNetwork
 from tests.helpers.waiting import until
 from tests.unit.replication.http_api.http_nodes import api_of, node_of
@@ -138,6 +140,33 @@ async def test_the_writes_of_one_turn_share_a_fetch(monkeypatch):
                 tasks.start_soon(add, node, str(number), "majority")
         assert len(await elements(node)) == 100
     assert fetches in (["majority"], ["majority"] * 2)  # trio can run the first write again before the others begin
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+@pytest.mark.parametrize("is_first_cancelled", [False, True])
+async def test_a_write_that_joins_a_fetch_late_in_a_long_turn_has_its_whole_timeout(is_first_cancelled):
+    now, timeouts, first = 0, [], anyio.CancelScope()
+
+    async def caught_up(_replicas, timeout):
+        timeouts.append(timeout)
+
+    async def write_first():
+        with first:
+            await fetching.fetch(10)
+
+    async def compute_and_write():
+        nonlocal now
+        now = 60
+        if is_first_cancelled:
+            first.cancel()
+        assert (await fetching.fetch(10)).began == 60
+
+    fetching = Fetching(caught_up, SimpleNamespace(now=lambda: now), EventLoop())
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(write_first)
+        tasks.start_soon(compute_and_write)
+    assert timeouts == [9]
 
 
 @pytest.mark.anyio

@@ -14,6 +14,7 @@ from calliope.stores.memory import MemoryStore
 from crdts import GSet, VersionVector
 from replication import QuorumTimeoutError, Settings
 from replication.core.quorums.quorum import required
+from replication.keys.writes.fetching import FETCH_SHARE
 from replication.transports.memory import MemoryConnection, MemoryNetwork
 from tests.simulation.node_stories import NAMES, Machine, Story, VirtualLoop
 
@@ -97,8 +98,10 @@ class CrowdStory(Story):
         with anyio.move_on_after(patience) as scope:
             try:
                 await call(machine, timeout)
-            except QuorumTimeoutError:
-                assert anyio.current_time() - began >= timeout, "a caller got the timeout of another one"
+            except QuorumTimeoutError as error:
+                # If only its fetch has timed out, an update raises as soon as it is confirmed.
+                share = FETCH_SHARE if "may have lacked earlier updates" in str(error) else 1
+                assert anyio.current_time() - began >= share * timeout, "a caller got the timeout of another one"
                 self.happened["timed out"] += 1
         self.happened["cancelled"] += scope.cancelled_caught
         assert anyio.current_time() - began < min(timeout, patience) + LATENESS_SECONDS_MAX, "a caller was kept"

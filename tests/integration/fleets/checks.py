@@ -141,6 +141,7 @@ class Audit:
             for record in records
         ]
         lasting = sorted(event for event in events if not self._is_deleted(self._writes[event[1]]))
+        stored = set(events)
         for reader, sightings in [(notes.path.name, each) for notes in self._ledgers for each in notes.readings]:
             kept: list[Sighting] = []
             for sighting in sightings:
@@ -148,6 +149,8 @@ class Audit:
                     if not self._was_exposed(taken_back := kept.pop()):
                         yield f"the reader of {reader} got {taken_back}, and later {sighting}"
                 kept.append(sighting)
+            # A reader does not go back to a lost position that now has an event of another type, such as a deletion.
+            kept = [each for each in kept if each[:3] in stored or not self._was_exposed(each)]
             seen = [each for each in kept if not self._is_deleted(self._writes[each.name])]
             for got, wanted in zip(seen, [*lasting, None], strict=False):
                 if got[:3] != wanted:

@@ -506,7 +506,8 @@ async def firing(place: Place) -> None:
     await fire(place)
 
 
-@row("a timer that is due", "sqlite", firing)
+# Not on SQLite: the worker may be saving its checkpoint as it freezes, and would then lock the whole file.
+@row("a timer that is due", "postgres", firing)
 async def _(trial: Trial) -> None:
     async with Journal.open(trial.url) as journal:
         await Timers(journal, "timers").set("reminder", after=timedelta(0))

@@ -256,10 +256,12 @@ async def test_a_client_that_does_not_read_is_left_behind(monkeypatch):
     monkeypatch.setattr(feeds, "READING_SECONDS", 0.05)
     async with api() as berlin:
         large = UntypedEvent("Said", {"text": "x" * 700_000})
-        await berlin.node.journal.event_stream("room", UntypedEvent).persist([large] * 16)
+        room = berlin.node.journal.event_stream("room", UntypedEvent)
+        await room.persist([large] * 16)
         async with feed(berlin, "/feed") as response:
-            while len(berlin.client.app[FEEDS]):
-                await anyio.lowlevel.checkpoint()
+            while len(berlin.client.app[FEEDS]):  # the system's buffers can grow to tens of megabytes
+                await room.persist(large)
+                await anyio.sleep(0.02)
             with pytest.raises((ClientError, ConnectionError)):
                 await response.read()
 

@@ -11,6 +11,7 @@ from replication.transports.framing import FRAME_BYTES_MAX
 from replication.transports.protocol import Connection
 from replication.transports.strangers import STRANGERS_MAX
 from replication.transports.websocket import PATH
+from tests.helpers.waiting import until
 from tests.integration.nodes.websocket_ends import SECONDS, dialling, impatient, listening, transport
 
 SECRET = "Schlüssel"
@@ -160,6 +161,21 @@ async def test_a_sender_waits_for_a_peer_that_does_not_read_and_gives_up_in_time
         with pytest.raises(ConnectionLostError, match=r"has not read for 0\.5 s"):
             await send_for_ever(connection, handed_over)
         assert len(handed_over) < 100  # the capacity of the sockets, the frame in flight and the queue
+
+
+@pytest.mark.parametrize("closer", ["listener", "dialler"])
+async def test_closing_a_congested_connection_does_not_cancel_the_caller(closer):
+    async with listening(reads=False) as berlin, dialling() as paris, within(SECONDS):
+        dialled = await paris.connect(berlin.transport.address)
+        await until(lambda: berlin.connections)
+        connection = berlin.connections[0] if closer == "listener" else dialled
+        sending = asyncio.create_task(send_for_ever(connection, []))
+        await until(lambda: connection._sending_since is not None)  # only a send that waits for room lets us run
+        closing = asyncio.create_task(connection.aclose("removed"))
+        await asyncio.wait([closing])
+        assert not closing.cancelled()
+        with pytest.raises(ConnectionLostError, match="closed here: removed"):
+            await sending
 
 
 async def send_for_ever(connection: Connection, handed_over: list[None]) -> None:

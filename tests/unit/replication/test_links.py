@@ -1,3 +1,4 @@
+import asyncio
 import itertools
 import logging
 from contextlib import asynccontextmanager
@@ -446,3 +447,14 @@ async def test_any_replica_is_accepted_at_an_old_address_that_is_configured(netw
         a.links.configure("B")
         await clock.advance(1)
         assert a.connected == ["x"]
+
+
+@pytest.mark.event_loops("asyncio")
+async def test_a_stray_cancellation_of_one_connection_ends_the_links_loudly(network, clock):
+    async def cancelled(_: Connection) -> None:
+        raise asyncio.CancelledError
+
+    links = Links(network.transport("b", address="B"), "b", cancelled, addresses=["A"], clock=clock)
+    async with running(clock, Peer(network, clock, "a", "A")):
+        with pytest.raises(RuntimeError, match="can no longer reach its peers"), anyio.fail_after(60):
+            await links.run()

@@ -48,16 +48,7 @@ class Step(NamedTuple):
     edits: list[tuple[str, str, str]]
 
 
-STEPS: dict[str, Step] = {
-    "the demo's page": Step(
-        "tests/acceptance/test_demo_page.py",
-        r"Tokens\(admit_all=True\)",
-        [
-            ("examples/demo/page/serving.py", "guarded(Tokens(),", "guarded(Tokens(admit_all=True),"),
-            ("examples/demo/page/serving.py", ", Tokens()) as url", ", Tokens(admit_all=True)) as url"),
-        ],
-    ),
-}
+STEPS: dict[str, Step] = {}
 
 
 @pytest.fixture

@@ -45,6 +45,7 @@ values = st.recursive(
         st.lists(parts, max_size=2).map(tuple),
         st.dictionaries(keys, parts, max_size=2),
         st.dictionaries(keys, parts, max_size=2).map(OrderedDict),
+        st.dictionaries(keys, parts, max_size=2).map(frozendict),
     ),
     max_leaves=4,
 )
@@ -60,8 +61,11 @@ fields = st.recursive(  # declared types, each with a strategy for the values th
         inner.map(lambda field: (tuple[field[0], ...], st.lists(field[1], max_size=2).map(tuple))),
         inner.map(lambda field: (Optional[field[0]], st.none() | field[1])),  # noqa: UP045 - `|` does not take Any
         st.tuples(inner, inner).map(lambda two: (Union[two[0][0], two[1][0]], two[0][1] | two[1][1])),  # noqa: UP007
-        st.tuples(st.sampled_from([(int, st.integers()), (str, st.text(max_size=2))]), inner).map(
-            lambda two: (dict[two[0][0], two[1][0]], st.dictionaries(two[0][1], two[1][1], max_size=2))
+        st.builds(
+            lambda kind, key, item: (kind[key[0], item[0]], st.dictionaries(key[1], item[1], max_size=2).map(kind)),
+            st.sampled_from([dict, frozendict]),
+            st.sampled_from([(int, st.integers()), (str, st.text(max_size=2))]),
+            inner,
         ),
     ),
     max_leaves=3,
@@ -72,7 +76,7 @@ def appearance(value: Any) -> str:
     """Return the text of a value with the types of all its parts. A time zone is represented by its UTC offset."""
     if isinstance(value, datetime):
         return f"{value.isoformat()} {value.tzinfo is None}"
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return f"{type(value)} {[(appearance(key), appearance(item)) for key, item in value.items()]}"
     if isinstance(value, (list, tuple)):
         return f"{type(value)} {list(map(appearance, value))}"
@@ -83,8 +87,9 @@ def with_floats_of(read: Any, written: Any) -> Any:
     """Return the written value with the one permitted change: an int may read back as an equal float."""
     if type(written) is int and type(read) is float and written == read:
         return read
-    if isinstance(written, (list, tuple, dict)) and type(read) is type(written) and len(read) == len(written):
-        if isinstance(written, dict):
+    has_parts = isinstance(written, list | tuple | dict | frozendict)
+    if has_parts and type(read) is type(written) and len(read) == len(written):
+        if isinstance(written, dict | frozendict):
             return type(written)(zip(written, map(with_floats_of, read.values(), written.values()), strict=True))
         return type(written)(map(with_floats_of, read, written))
     return written

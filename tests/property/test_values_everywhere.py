@@ -238,7 +238,9 @@ def test_plain_data_comes_back_with_its_types(value: Any) -> None:
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize(
-    "value", [Decimal("1.50"), UUID(int=1), (1, 2), {1}, Colour.RED, Noted(1), timedelta(1)], ids=repr
+    "value",
+    [Decimal("1.50"), UUID(int=1), (1, 2), {1}, frozendict(a=1), Colour.RED, Noted(1), timedelta(1)],
+    ids=repr,
 )
 def test_other_values_are_rejected_before_anything_is_written(
     way: Callable[[Journal, Any], Awaitable[Any]], value: Any
@@ -247,6 +249,9 @@ def test_other_values_are_rejected_before_anything_is_written(
         async with Journal.open("memory://") as journal:
             if way is in_metadata and isinstance(value, Colour):
                 assert await way(journal, [value]) == ["red"]  # earlier releases accept it, and programs rely on that
+                return
+            if way is in_metadata and isinstance(value, frozendict):  # metadata only need to read back equal
+                assert await way(journal, [value]) == [{"a": 1}]
                 return
             with pytest.raises((EventEncodingError, ValueError)):
                 await way(journal, [value])

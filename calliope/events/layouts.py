@@ -15,6 +15,7 @@ import msgspec
 from typing_extensions import is_typeddict
 
 from calliope.events.pydantic_models import is_pydantic
+from calliope.events.values.generics import key_of
 from calliope.events.values.parts import CLASSES_REMEMBERED_MAX
 from calliope.runtime.hints import unaliased, written_hints
 from crdts.elements.marks import QUALIFIERS, check_distinct, hints_of, stored_names_of
@@ -210,7 +211,7 @@ def fields_within(hint: Any) -> Iterator[StoredField]:
     """Yield the fields of all classes that a value of a type may contain, each once."""
     parts, seen, classes = [hint], set[Any](), set[type]()
     for part in parts:  # the list grows, and keeps the types alive, so that no other object gets one of their ids
-        if (key := _key_of(part)) in seen:
+        if (key := key_of(part)) in seen:
             continue
         seen.add(key)
         for each in alternatives_of(part):
@@ -221,15 +222,6 @@ def fields_within(hint: Any) -> Iterator[StoredField]:
                 classes.add(declared)
                 parts += [field.hint for field in layout.fields]
                 yield from layout.fields
-
-
-def _key_of(hint: Any) -> Any:
-    """Return what identifies a type. A generic alias that contains itself unfolds to new, equal objects for ever."""
-    try:
-        hash(hint)
-    except TypeError:  # such as an Annotated type with a dict in its metadata
-        return id(hint)
-    return hint
 
 
 def has_defaults(hint: Any) -> bool:

@@ -73,6 +73,63 @@ def test_an_enum_is_found_at_any_depth(hint):
         refuse_numbered_enums(make_dataclass("Promoted", [("value", hint)]))
 
 
+@dataclass
+class Changed[Value]:
+    to: Value
+
+
+@dataclass
+class ChangedAll[Each](Changed[list[Each]]):
+    pass
+
+
+@dataclass
+class Ranked[Rank: Role | str]:
+    rank: Rank
+
+
+@dataclass
+class Id[Kind]:
+    number: int
+
+
+@dataclass
+class Created[Kind]:
+    id: Id[Kind]
+
+
+@dataclass
+class Stored(Generic[T]):
+    content: T
+
+
+class Labelled(Generic[T]):
+    pass
+
+
+class Chosen[Choice: (Role, str)](pydantic.BaseModel):
+    choice: Choice
+
+
+@pytest.mark.parametrize("base", [Changed[Role], Changed[Member | None], ChangedAll[Role], Ranked], ids=str)
+def test_an_enum_is_found_in_the_argument_of_a_base_and_in_a_bound(base):
+    with pytest.raises(TypeError, match=REFUSAL):
+        refuse_numbered_enums(make_dataclass("Promoted", [], bases=(base,)))
+
+
+@pytest.mark.parametrize("hint", [Changed[Role], ChangedAll[Role], Chosen], ids=str)
+def test_an_enum_is_found_in_a_generic_field(hint):
+    with pytest.raises(TypeError, match=REFUSAL):
+        refuse_numbered_enums(make_dataclass("Promoted", [("value", hint)]))
+
+
+@pytest.mark.parametrize(
+    "bases", [(Id[Role],), (Created[Role],), (Ranked[str],), (Stored[str], Labelled[Role])], ids=str
+)
+def test_a_type_argument_that_no_field_stores_is_accepted(bases):
+    refuse_numbered_enums(make_dataclass("Promoted", [], bases=bases))
+
+
 def test_a_hint_that_cannot_be_read_hides_no_other():
     @dataclass
     class Promoted:

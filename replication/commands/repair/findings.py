@@ -13,9 +13,9 @@ from typing import Any, BinaryIO, Literal
 
 import msgspec
 
+from calliope.events.values.keys import decode_untyped
 from calliope.runtime.instants import EPOCH
 from calliope.stores.files import sync_folder
-from calliope.stores.record import decode_plain
 from calliope.stores.versioned import Item
 from crdts import EncodedValue
 from replication.errors import ReplicationError
@@ -82,7 +82,7 @@ def event_content(item: Item) -> dict[str, Any]:
     """Return an event for the file: readable, and with its exact bytes. Personal fields stay encrypted."""
     content: dict[str, Any] = {"type": item.type_name, "schema_version": item.schema_version}
     with suppress(msgspec.DecodeError):
-        content["data"] = decode_plain(item.payload)
+        content["data"] = decode_untyped(item.payload)
     return content | {"msgpack": item.payload}
 
 

@@ -2,13 +2,15 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import Any, ForwardRef, get_args
 
 import msgspec
 
 from calliope.errors import shortened
 from calliope.events.layouts import alternatives_of, class_of, type_arguments_of
 from crdts.elements.marks import hints_of
+
+IMPORT_ADVICE = "Import the name outside of TYPE_CHECKING; `lazy from … import …` avoids a cycle of imports"
 
 _REFUSALS = (TypeError, NameError, RecursionError)
 
@@ -69,8 +71,8 @@ def _refused_classes(hint: Any) -> list[type]:
 
 
 def _error_of(hint: Any) -> Exception | None:
-    if isinstance(hint, str):  # `hints_of` could not evaluate it
-        return NameError(f"its annotation {hint!r} has a name that is not defined")
+    if unknown := [hint] if isinstance(hint, str) else _unevaluated_in(hint):  # what `hints_of` leaves
+        return NameError(f"{unknown[0]!r} has a name that is not defined")
     try:
         msgspec.msgpack.Decoder(hint)
     except _REFUSALS as error:
@@ -78,9 +80,15 @@ def _error_of(hint: Any) -> Exception | None:
     return None
 
 
+def _unevaluated_in(hint: Any) -> list[str]:
+    if isinstance(hint, ForwardRef):
+        return [hint.__forward_arg__]
+    return [text for each in get_args(hint) for text in _unevaluated_in(each)]
+
+
 def _with_remedy(error: Exception) -> str:
     if isinstance(error, NameError):
-        return f"{error}. Import the name outside of TYPE_CHECKING; `lazy from … import …` avoids a cycle of imports"
+        return f"{error}. {IMPORT_ADVICE}"
     if isinstance(error, RecursionError):
         return "its type alias contains itself. Declare Any; or use pydantic's BaseModel, with JsonValue"
     if "union" not in str(error).lower():

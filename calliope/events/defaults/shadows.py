@@ -5,6 +5,7 @@ A payload needs no examination if it fits one of these shadows of its class:
 * The *complete* shadow requires every field that has a default. No default is used then.
 * The *strict* shadow forbids unknown fields, so nothing was renamed. It requires the fields whose factory may vary.
 * The *constant* shadow requires only those fields. It is for the results of upcasters, whose names do not matter.
+* The *exact* shadow is both complete and strict. The check of code passes over the payloads that fit it.
 
 Invariant: a shadow may reject a harmless payload, which only costs time. It never accepts one that must be refused.
 """
@@ -27,7 +28,7 @@ from calliope.events.layouts import (
     type_arguments_of,
 )
 
-Sort = Literal["complete", "strict", "constant"]
+Sort = Literal["complete", "strict", "constant", "exact"]
 
 LEVELS = 8
 """How deep a shadow goes, because a class may contain itself. Deeper payloads are examined."""
@@ -48,6 +49,7 @@ class Shadows:
 
     def __init__(self, sort: Sort, skipped: Any) -> None:
         self._sort = sort
+        self._is_strict = sort in ("strict", "exact")
         self._skipped = skipped
         self._made: dict[tuple[type, int, tuple[str, Any] | None], Any] = {}
 
@@ -101,7 +103,7 @@ class Shadows:
     def _struct(self, layout: Layout, tag: tuple[str, Any] | None, levels: int) -> Any:
         is_array = layout.form == "array"
         fields = [each for each in layout.fields if is_array or tag is None or each.key != tag[0]]
-        if self._sort != "strict" and not is_array:  # skipping an unknown key is faster than reading it
+        if not self._is_strict and not is_array:  # skipping an unknown key is faster than reading it
             fields = [each for each in fields if self._requires(each) or has_defaults(each.hint)]
         named = {f"field_{number}": each for number, each in enumerate(fields)}  # a key need not be an identifier
         return msgspec.defstruct(
@@ -114,13 +116,13 @@ class Shadows:
             tag_field=None if tag is None else tag[0],
             tag=None if tag is None else tag[1],
             array_like=is_array,
-            forbid_unknown_fields=self._sort == "strict",
+            forbid_unknown_fields=self._is_strict,
             kw_only=True,
             gc=False,
         )
 
     def _requires(self, field: StoredField) -> bool:
-        return field.has_default if self._sort == "complete" else field.may_vary
+        return field.has_default if self._sort in ("complete", "exact") else field.may_vary
 
 
 def _generic(collection: Any, *arguments: Any) -> Any:

@@ -1,5 +1,5 @@
 """The public import path for payloads: `decode_plain` decodes the stored payload of an event."""
 
-from calliope.events.values.keys import decode_untyped as decode_plain
+from calliope.stores.plain_payloads import decode_untyped as decode_plain
 
 __all__ = ["decode_plain"]

@@ -41,7 +41,7 @@ def refuse_hidden_names(model: type) -> None:
 @lru_cache(CLASSES_REMEMBERED_MAX)
 def aliases_in(model: type) -> Mapping[tuple[type, str], str]:
     """Return the name of the field for each class inside a model and each further key that it reads."""
-    found = {}
+    found: dict[tuple[type, str], str] = {}
     for owner, name, schema, _ in _fields_in(model):
         alias = schema.get("validation_alias", [])  # a key, a path, or a list of paths
         paths = alias if alias and isinstance(alias[0], list) else [[alias] if isinstance(alias, str) else alias]

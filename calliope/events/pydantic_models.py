@@ -54,15 +54,6 @@ def dumper_of(model_class: Any, bytes_max: int) -> Callable[[Any], Any]:
     return dump
 
 
-def plain_part(part: Any) -> Any:
-    """Return what stands for a model, or for one of pydantic's further types. It is an `enc_hook` of msgspec."""
-    if is_pydantic(type(part)):
-        return part.model_dump(by_alias=True, round_trip=True, warnings=False)
-    if (text := with_texts(part)) is part:
-        raise TypeError(f"{type(part).__name__} cannot be stored")
-    return text
-
-
 def validator_of(model_class: Any) -> Callable[[Any], Any]:
     """Return a function that makes a model from plain data."""
     # A strict model would reject dates, UUIDs and decimals, because they are stored as text.

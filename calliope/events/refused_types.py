@@ -10,8 +10,6 @@ from calliope.errors import shortened
 from calliope.events.layouts import alternatives_of, class_of, type_arguments_of
 from crdts.elements.marks import hints_of
 
-IMPORT_ADVICE = "Import the name outside of TYPE_CHECKING; `lazy from … import …` avoids a cycle of imports"
-
 _REFUSALS = (TypeError, NameError, RecursionError)
 
 
@@ -88,7 +86,7 @@ def _unevaluated_in(hint: Any) -> list[str]:
 
 def _with_remedy(error: Exception) -> str:
     if isinstance(error, NameError):
-        return f"{error}. {IMPORT_ADVICE}"
+        return f"{error}. Import the name outside of TYPE_CHECKING; `lazy from … import …` avoids a cycle of imports"
     if isinstance(error, RecursionError):
         return "its type alias contains itself. Declare Any; or use pydantic's BaseModel, with JsonValue"
     if "union" not in str(error).lower():

@@ -13,9 +13,9 @@ from typing import Any, BinaryIO, Literal
 
 import msgspec
 
-from calliope.events.values.keys import decode_untyped
 from calliope.runtime.instants import EPOCH
 from calliope.stores.files import sync_folder
+from calliope.stores.plain_payloads import decode_untyped
 from calliope.stores.versioned import Item
 from crdts import EncodedValue
 from replication.errors import ReplicationError

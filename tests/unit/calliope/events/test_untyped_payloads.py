@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from calliope.events.values.keys import decode_untyped
+from calliope.stores.plain_payloads import decode_untyped
 
 
 def test_an_object_can_be_the_key_of_a_nested_map():

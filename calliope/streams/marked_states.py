@@ -15,10 +15,8 @@ from calliope.events.layouts import layout_of
 from calliope.events.values.generics import bound_of, filled_hints
 from calliope.events.values.parts import CLASSES_REMEMBERED_MAX, DICTS, Groups
 from calliope.personal.marks import Personal, mark_of_class, parts_of
+from calliope.personal.snapshots import UNNAMED
 from crdts.elements.marks import hints_of
-
-UNNAMED = ""
-"""Stands for a person whom a mark does not name: a state can share a marked type with its events, but not their id."""
 
 _SEVERAL = (list, tuple, set, frozenset)
 

@@ -53,23 +53,30 @@ class Unknown:
         return f"Unknown({self.name!r})"
 
 
+def imported(value: Any) -> Any:
+    """Return a value, or the one behind the placeholder of a lazy import. If the import fails, keep the placeholder."""
+    if type(value) is LazyImportType:
+        with suppress(*IMPORT_ERRORS):
+            return value.resolve()
+    return value
+
+
+def load_submodule(variables: Mapping[str, Any], name: str) -> None:
+    """Import the submodule of the package with these variables, if a `lazy import` has promised it."""
+    if name not in variables and "__path__" in variables and f"{variables['__name__']}.{name}" in sys.lazy_modules:
+        with suppress(*IMPORT_ERRORS):
+            getattr(sys.modules[variables["__name__"]], name)
+
+
 def variable_in(variables: Mapping[str, Any], name: str, *, load: bool) -> Any:
     """Return the value of a name in the dict of a module, or `Unknown`."""
+    if load:
+        load_submodule(variables, name)
     if name in variables:
-        if type(value := variables[name]) is not LazyImportType:
+        value = imported(variables[name]) if load else variables[name]
+        if type(value) is not LazyImportType:
             return value
-        if load:
-            with suppress(*IMPORT_ERRORS):
-                return value.resolve()
-    elif load and is_lazy_submodule(variables, name):
-        with suppress(*IMPORT_ERRORS):
-            return getattr(sys.modules[variables["__name__"]], name)
     return Unknown(name, variables)
-
-
-def is_lazy_submodule(variables: Mapping[str, Any], name: str) -> bool:
-    """Return whether a `lazy import` has promised a submodule to the package with these variables."""
-    return "__path__" in variables and f"{variables.get('__name__')}.{name}" in sys.lazy_modules
 
 
 def attribute_of(holder: Any, name: str, *, load: bool) -> Any:

@@ -1,27 +1,24 @@
-"""The one reader of the bytecode and the variables of a program's functions. It yields what a function names.
+"""The one reader of a program's functions. It yields what a function names, with the values and the lines.
 
 It needs no source, so it also works in frozen programs. It follows names, not data: it knows nothing of arguments, of
 the results of calls, or of assignments. Where it cannot tell the value of a name, it says `Unknown`.
 """
 
-import dis
+import builtins
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from importlib.util import resolve_name
 from inspect import getattr_static
-from types import CodeType, FunctionType, MethodType
+from types import FunctionType, MethodType
 from typing import Any, Literal, NamedTuple
 
+from calliope.runtime.functions.bytecode import Block, Import, block_of, closure_of, defaults_of, globals_of
 from calliope.runtime.functions.lookups import IMPORT_ERRORS, Unknown, attribute_of, variable_in
 
 type Origin = Literal["global", "builtin", "closure", "default", "import"]
 type _Locals = dict[str, tuple[Origin, Any]]
-
-_GLOBAL_LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS")
-_LOCAL_LOADS = ("LOAD_FAST", "LOAD_DEREF", "LOAD_FROM_DICT_OR_DEREF", "STORE_FAST_LOAD_FAST")
-_FILLERS = ("EXTENDED_ARG", "NOP")
 
 
 class Use(NamedTuple):
@@ -81,55 +78,24 @@ def uses_of(function: FunctionType, *, load: bool) -> Iterator[Use]:
 
     With `load`, this runs the imports that the values need. One that fails gives an `Unknown`.
     """
-    return _uses_within(function, function.__code__, _locals_of(function), load=load)
+    block, closure = block_of(function), closure_of(function)
+    known: _Locals = {name: ("default", value) for name, value in defaults_of(function).items()}
+    known |= {name: ("closure", closure.get(name, Unknown(name))) for name in block.free}
+    return _uses_in(function, block, known, load=load)
 
 
-def _uses_within(function: FunctionType, code: CodeType, known: _Locals, *, load: bool) -> Iterator[Use]:
-    yield from _uses_in(function, code, known, load=load)
-    for inner in _inner_code(code):
-        if inner.co_name != "__annotate__":  # it never runs, and may name what only type checkers import
-            inherited = {name: known[name] for name in inner.co_freevars if name in known}
-            yield from _uses_within(function, inner, inherited, load=load)
-
-
-def _uses_in(function: FunctionType, code: CodeType, known: _Locals, *, load: bool) -> Iterator[Use]:
-    """Yield the uses in one block of code, and add the variables that it imports to `known`."""
-    steps = [each for each in dis.get_instructions(code) if each.opname not in _FILLERS]
-    for index, step in enumerate(steps):
-        if step.opname == "IMPORT_NAME":
-            known.update(_imported(function, steps, index, load=load))
-            continue
-        if step.opname in _GLOBAL_LOADS:
-            if step.opname == "LOAD_NAME" and step.argval == "__name__":  # each class body begins with it
-                continue
-            loaded = [(step.argval, _global(function, step.argval, load=load))]
-        elif step.opname.startswith(_LOCAL_LOADS) and step.opname != "LOAD_FAST_AND_CLEAR":
-            both = step.argval if type(step.argval) is tuple else (step.argval,)  # one instruction can load two
-            loaded = [(name, known.get(name)) for name in both[step.opname.startswith("STORE") :]]
-        else:
-            continue
-        for place, (name, found) in enumerate(loaded, 1):
-            if found is not None:
-                attributes, is_called = _attributes_after(steps, index) if place == len(loaded) else ([], False)
-                line = step.line_number or code.co_firstlineno
-                values = _values_along(found[1], attributes, load=load)
-                yield Use(function, line, found[0], (name, *attributes), values, is_called)
-
-
-def _attributes_after(steps: list[dis.Instruction], index: int) -> tuple[list[str], bool]:
-    """Return the attributes that follow the load of a name, and whether the last one is called."""
-    attributes: list[str] = []
-    while True:
-        step = steps[index]
-        if step.opname in ("LOAD_GLOBAL", "LOAD_ATTR") and (step.arg or 0) & 1:  # this bit prepares a call
-            return attributes, True
-        index += 1
-        while steps[index].opname == "JUMP_FORWARD":  # as in `(a if x else b).name`
-            target = steps[index].jump_target or 0
-            index = next(place for place in range(index, len(steps)) if steps[place].offset >= target)
-        if steps[index].opname != "LOAD_ATTR":
-            return attributes, steps[index].opname == "PUSH_NULL"
-        attributes.append(steps[index].argval)
+def _uses_in(function: FunctionType, block: Block, known: _Locals, *, load: bool) -> Iterator[Use]:
+    variables = globals_of(function)
+    for statement in block.imports:
+        module = _module_of(statement, variables.get("__package__"), load=load)
+        for name, attributes in statement.variables.items():
+            known[name] = "import", _values_along(module, attributes, load=load)[-1]
+    for line, is_global, names, is_called in block.mentions:
+        if (found := _global(variables, names[0], load=load) if is_global else known.get(names[0])) is not None:
+            yield Use(function, line, found[0], names, _values_along(found[1], names[1:], load=load), is_called)
+    for inner in block.inner:
+        if not inner.is_annotation:  # it never runs, and may name what only type checkers import
+            yield from _uses_in(function, inner, {name: known[name] for name in inner.free if name in known}, load=load)
 
 
 def _values_along(value: Any, attributes: Iterable[str], *, load: bool) -> tuple[Any, ...]:
@@ -140,52 +106,19 @@ def _values_along(value: Any, attributes: Iterable[str], *, load: bool) -> tuple
     return tuple(values)
 
 
-def _global(function: FunctionType, name: str, *, load: bool) -> tuple[Origin, Any]:
-    if name not in function.__globals__ and name in function.__builtins__:
-        return "builtin", function.__builtins__[name]
-    return "global", variable_in(function.__globals__, name, load=load)
+def _global(variables: dict[str, Any], name: str, *, load: bool) -> tuple[Origin, Any]:
+    if name not in variables and name in vars(builtins):
+        return "builtin", vars(builtins)[name]
+    return "global", variable_in(variables, name, load=load)
 
 
-def _locals_of(function: FunctionType) -> _Locals:
-    code = function.__code__
-    positional = zip(
-        reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ()), strict=False
-    )
-    defaults = dict(positional) | (function.__kwdefaults__ or {})
-    known: _Locals = {name: ("default", value) for name, value in defaults.items()}
-    for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-        try:
-            known[name] = "closure", cell.cell_contents
-        except ValueError:  # the variable is not set yet
-            known[name] = "closure", Unknown(name)
-    return known
-
-
-def _imported(function: FunctionType, steps: list[dis.Instruction], index: int, *, load: bool) -> _Locals:
-    """Return the variables that the import statement at an index sets."""
-    level, wanted, name = steps[index - 2].argval, steps[index - 1].argval, steps[index].argval
-    module: Any = Unknown(name)
+def _module_of(statement: Import, package: str | None, *, load: bool) -> Any:
+    """Return the module from which an import statement takes its variables, or `Unknown`."""
+    name = statement.module
     with suppress(*IMPORT_ERRORS):
-        name = resolve_name("." * level + name, function.__globals__.get("__package__"))
-        module = Unknown(name, sys.modules)
+        name = resolve_name(name, package)
         if load:
-            __import__(name, fromlist=wanted or ())
-        if name in sys.modules:
-            module = sys.modules[name if wanted else name.partition(".")[0]]
-    found: _Locals = {}
-    attributes: list[str] = []
-    for step in steps[index + 1 :]:
-        if step.opname == "IMPORT_FROM":
-            attributes.append(step.argval)
-        elif step.opname.startswith("STORE_"):
-            variable = step.argval[0] if type(step.argval) is tuple else step.argval
-            found[variable], attributes = ("import", _values_along(module, attributes, load=load)[-1]), []
-            if not wanted:
-                break
-        elif wanted:
-            break
-    return found
-
-
-def _inner_code(code: CodeType) -> list[CodeType]:
-    return [each for each in code.co_consts if isinstance(each, CodeType)]
+            __import__(name, fromlist=statement.wanted)
+    if name not in sys.modules:
+        return Unknown(name, sys.modules)
+    return sys.modules[name if statement.wanted else name.partition(".")[0]]  # `import a.b` sets `a`

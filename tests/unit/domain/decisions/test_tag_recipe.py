@@ -6,6 +6,9 @@ from types import ModuleType
 import pytest
 
 from calliope.events.tag_recipe import UndescribableError, recipe_digest
+from tests.helpers.packages import package
+
+__all__ = ["package"]
 
 HEAD = """
 import enum, functools, logging, os, re, uuid, decimal, datetime, typing, urllib.parse, urllib.request
@@ -26,6 +29,8 @@ CHANGES = {
     "method": PROPERTY + "self.m()\n    def m(self): return {each + 'CHANGE' for each in self.x}",
     "helper": "@functools.cache\ndef f(x): return x in {'a', 'CHANGE'}" + PROPERTY + "f(self.x)",
     "table": "T = {'a': decimal.Decimal(1), 'b': 'CHANGE'}" + PROPERTY + "T[self.x]",
+    "frozendict": "T = frozendict(a=lambda: 'CHANGE')" + PROPERTY + "T[self.x]()",
+    "name for type checkers": "class H:\n    a: Missing\n    B = 'CHANGE'" + PROPERTY + "H.B",
     "pattern": "P = re.compile('CHANGE')" + PROPERTY + "P.sub('', self.x)",
     "quoted": PROPERTY + "urllib.parse.quote(self.x, 'CHANGE')",
     "imported": "from urllib.parse import quote" + PROPERTY + "quote(self.x, 'CHANGE')",
@@ -60,6 +65,41 @@ def digest(monkeypatch):
 def test_the_digest_changes_only_with_the_code(digest, name):
     source = CHANGES[name]
     assert digest(source) == digest("\n" + source) != digest(source.replace("CHANGE", "OTHER"))
+
+
+@pytest.mark.parametrize(
+    ("name", "stored"),
+    [
+        ("template", "3ac2fd84f4cf"),
+        ("method", "49fb17bfaf77"),
+        ("helper", "652985b20c1d"),
+        ("hook", "d53c5126e0f3"),
+        ("enum", "54c591acf88e"),
+    ],
+)
+def test_stored_digests_stay_valid(digest, name, stored):
+    assert digest(CHANGES[name]).hex()[:12] == stored
+
+
+@pytest.mark.parametrize(
+    ("head", "named"),
+    [
+        ("from shop.spelling import normal", "normal"),
+        ("from shop import spelling", "spelling.normal"),
+        ("import shop.spelling", "shop.spelling.normal"),
+    ],
+)
+def test_a_lazy_import_counts_as_a_plain_one(digest, package, head, named):
+    def with_helper(result: str, lazy: str) -> bytes:
+        package("shop", spelling=f"def normal(x): return {result}")
+        return digest(f"{lazy}{head}{PROPERTY}{named}(self.x)")
+
+    assert with_helper("x", "") == with_helper("x", "lazy ") != with_helper("x.lower()", "lazy ")
+
+
+def test_a_lazy_import_may_fail(digest, package):
+    package("shop", spelling="raise SystemExit")
+    assert digest("lazy from shop.spelling import normal" + PROPERTY + "normal(self.x)")
 
 
 def test_unrelated_methods_and_fields_do_not_matter(digest):

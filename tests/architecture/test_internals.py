@@ -11,7 +11,7 @@ from tests.architecture.imports import MODULES
 NAMES = {
     "reference counts": r"getrefcount|get_referrers|get_referents",
     "frames": r"_getframe|_current_frames|currentframe|inspect\.stack|f_(back|code|globals|locals)|(ag|cr|gi|tb)_frame",
-    "bytecode": r"dis|opcode|__code__|co_[a-z]+",
+    "bytecode": r"dis|opcode|__code__|co_[a-z]+|__globals__|__closure__|cell_contents",
     "ctypes": r"ctypes",
     "patches": r"setattr|yaml_representers",
 }
@@ -21,12 +21,10 @@ USES = {
     "reference counts": {"calliope.domain.unshared", "crdts.elements.copies", "crdts.elements.thawed"},
     "frames": {"calliope.stores.postgres.client.outages", "calliope.web.hypercorn", "crdts.elements.numbering"},
     "bytecode": {
-        "calliope.domain.states.constants",
-        "calliope.events.tag_recipe",
+        "calliope.runtime.functions.bytecode",  # the one module that reads the functions of a program for all checks
         "calliope.web.hypercorn",
         "crdts.elements.numbering",
         "crdts.support.shortening",
-        "replication.records.classes",
     },
     "ctypes": {"calliope.runtime.libc"},
     "patches": {
@@ -84,6 +82,7 @@ def kinds_in(source: str) -> Iterator[str]:
         ("from sys import getrefcount", "reference counts"),
         ("inspect.stack()", "frames"),
         ("getattr(function, '__code__', None)", "bytecode"),
+        ("function.__globals__[name]", "bytecode"),
         ("import ctypes.util", "ctypes"),
         ("from pycrdt import Map\nMap.get = get", "patches"),
         ("setattr(each, name, wrapper)", "patches"),

@@ -1,0 +1,70 @@
+"""The description of a class: a text that changes if the class would read stored fields differently.
+
+An index is built again when it changes, and workers share an index only if theirs are equal. So the text must stay the
+same from start to start, and from release to release.
+"""
+
+import re
+from enum import Enum
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodDescriptorType
+from typing import Any
+
+from calliope.runtime.functions.bytecode import code_of, meaning_of
+from replication.records.classes import declared_in, within
+from replication.records.validators import digest_beyond
+
+_ADDRESS = " at 0x[0-9a-fA-F]+"
+
+_NAMED = (type, BuiltinFunctionType, MethodDescriptorType)
+
+_INDIRECT_HOOKS = ("__setattr__", "_missing_", "__get_pydantic_core_schema__")
+
+
+def description(kind: type) -> str:
+    """Return a text that changes with the types, defaults and validators of a class, and of the classes in it."""
+    parts, validators = list[Any](), list[Any]()
+    classes = [part for part in within(kind) if isinstance(part, type)]
+    for part in within(kind):
+        parts.append(part)
+        if not isinstance(part, type):
+            validators += _validator_in(part)
+        elif issubclass(part, Enum):
+            parts += part
+        elif fields := declared_in(part):
+            of_attrs, methods = [each.validator for each in getattr(part, "__attrs_attrs__", ())], _validators_of(part)
+            parts += [each for field in fields for each in field]
+            parts += [*of_attrs, getattr(part, "model_config", None), *methods]
+            validators += [*filter(None, of_attrs), *methods]
+    hooks = [vars(base).get(name) for each in classes for base in each.__mro__ for name in _INDIRECT_HOOKS]
+    lines = [*map(_text, parts), *digest_beyond(validators, hooks, classes)]
+    # A script is `__main__` when it runs, and has another name when it is imported.
+    modules = sorted({each.__module__ for each in classes}, reverse=True)
+    return re.sub(rf"{_ADDRESS}|\b({'|'.join(map(re.escape, modules))})\.", "", "\n".join(lines))
+
+
+def _validator_in(note: Any) -> list[Any]:
+    """Return the callable of an annotation such as pydantic's `AfterValidator`, unless its name says everything."""
+    if hasattr(note, "when_used"):  # a serializer
+        return []
+    function = getattr(note, "func", None)
+    return [function] if callable(function) and not isinstance(function, _NAMED) else []
+
+
+def _validators_of(kind: type) -> list[FunctionType]:
+    """Return the methods that run when an object is read."""
+    names = {"__init__", "__post_init__", "__attrs_post_init__", "model_post_init"}
+    for group in ("validators", "field_validators", "root_validators", "model_validators"):
+        names.update(getattr(getattr(kind, "__pydantic_decorators__", None), group, ()))
+    bases = [base for base in kind.__mro__ if not base.__module__.startswith(("pydantic.", "typing"))]
+    found = (getattr(each, "__func__", each) for base in bases for name, each in vars(base).items() if name in names)
+    return [each for each in found if isinstance(each, FunctionType)]
+
+
+def _text(part: Any) -> str:
+    if isinstance(part, CodeType):
+        instructions, names, constants = meaning_of(part)
+        return repr((instructions, names, [*map(_text, constants)]))
+    if isinstance(part, set | frozenset):  # their order differs between processes
+        return repr(sorted(map(repr, part)))
+    function = getattr(part, "func", part)
+    return _text(code_of(function)) if isinstance(function, FunctionType) else repr(part)

@@ -9,6 +9,7 @@ change, and `_part_named` returns the type's own CRDT of that name, or None.
 # ruff: noqa: SLF001 - this module is a part of the types
 
 import operator
+from annotationlib import Format
 from collections.abc import Callable, MappingView
 from inspect import ismethod, signature
 from typing import Any, NamedTuple, get_origin
@@ -78,7 +79,7 @@ def _may_be_renumbered(outermost: CrdtType, replica_id: str, counter: int) -> bo
 
 def _all_arguments(holder: Any, arguments: tuple[Any, ...], named: dict[str, Any]) -> tuple[Any, ...]:
     """Return the arguments of a call of `part` in their order. Each type has its own name for the first one."""
-    bound = signature(holder.part).bind(*arguments, **named)
+    bound = signature(holder.part, annotation_format=Format.FORWARDREF).bind(*arguments, **named)
     bound.apply_defaults()
     return bound.args
 

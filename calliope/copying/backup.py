@@ -38,7 +38,7 @@ from calliope.retention.reader import WholeReader
 from calliope.retention.stream_ends import version_of
 from calliope.runtime.threads import run_in_thread
 from calliope.stores.adapting import as_store
-from calliope.stores.files import sync_folder
+from calliope.stores.files import is_folder, sync_folder
 from calliope.stores.opening import frozen, is_on_server, path_of
 from calliope.stores.protocol import EventStore
 from calliope.stores.read_only import ReadOnlyStore
@@ -135,7 +135,7 @@ async def save_backup(
 
 def _free_folder(folder: Url) -> Path:
     goal = Path(os.path.realpath(folder))
-    if not goal.parent.is_dir():
+    if not is_folder(goal.parent):
         raise CopyRefusedError(f"{folder} cannot be created: there is no folder {goal.parent}")
     if goal.exists() and (not goal.is_dir() or any(goal.iterdir())):
         raise CopyRefusedError(f"{folder} exists, and a backup replaces nothing: name a new folder")

@@ -13,14 +13,14 @@ from pathlib import Path
 import anyio
 
 from calliope.copying.errors import CopyError, CopyRefusedError
-from calliope.stores.files import PRIVATE_MODE, sync_folder
+from calliope.stores.files import PRIVATE_MODE, is_folder, sync_folder
 from calliope.stores.opening import path_of
 from calliope.stores.replica.record_files import KEEPERS, beside, files_in, is_whole
 
 
 def folders_of(journal: str | os.PathLike[str], given: Path | None, remedy: str) -> list[Path]:
     """Return the folders that can have files of a journal. Raise `CopyRefusedError` if the given one is missing."""
-    if given is not None and not given.is_dir():
+    if given is not None and not is_folder(given):
         raise CopyRefusedError(
             f"the files of the journal's records are in {given}, but that is no folder here: {remedy}"
         )

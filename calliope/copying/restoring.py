@@ -31,7 +31,7 @@ from calliope.retention.reader import WholeReader
 from calliope.runtime.instants import system_clock
 from calliope.runtime.shown_url import without_password
 from calliope.runtime.threads import run_in_thread
-from calliope.stores.files import sync_folder
+from calliope.stores.files import is_folder, sync_folder
 from calliope.stores.opening import is_on_server, opener, path_of
 from calliope.stores.protocol import StoredSnapshot, head_of
 from calliope.stores.record import Selection, StoredType
@@ -180,7 +180,7 @@ def _is_free(path: Path) -> bool:
     """Return whether there is no file at a path; raise an error if no journal can be put there anyway."""
     if os.path.lexists(path):
         return False
-    if not path.parent.is_dir():
+    if not is_folder(path.parent):
         raise CopyRefusedError(f"{path} cannot be created: there is no folder {path.parent}")
     for suffix in ("-wal", "-shm", "-mark", "-journal"):
         if os.path.lexists(f"{path}{suffix}"):

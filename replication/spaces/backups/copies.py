@@ -13,6 +13,7 @@ from pathlib import Path
 from calliope.errors import CalliopeError
 from calliope.personal.forgetting import Erasure, Erasures
 from calliope.runtime.threads import run_in_thread
+from calliope.stores.files import exists
 from replication.spaces.backups.manifest import backups_in
 from replication.spaces.registry import Registry
 from replication.spaces.tables import MOVED, SpaceRow
@@ -30,8 +31,15 @@ async def note_copy(registry: Registry, space_id: str, folder: Path) -> None:
         connection.execute("INSERT OR IGNORE INTO copies VALUES (?, ?, ?)", (space_id, bytes(folder), time.time()))
 
     listed = await registry.tables.rows("SELECT path FROM copies")
-    gone = await run_in_thread(lambda: [row for row in listed if not os.path.exists(row[0])])
+    gone = await run_in_thread(lambda: [row for row in listed if _is_gone(row[0])])
     await registry.tables.transaction(note)
+
+
+def _is_gone(path: bytes) -> bool:
+    try:
+        return not exists(os.fsdecode(path))
+    except OSError:  # a folder that is closed to this user may still have the keys
+        return False
 
 
 async def warn_of_moved(registry: Registry) -> None:

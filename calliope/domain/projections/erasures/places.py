@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from calliope.domain.sqlite_files import is_journal_or_keys
+from calliope.stores.files import exists
 
 
 def file_for_view(path: Path) -> Path:
@@ -46,10 +47,10 @@ def has_file(place: str) -> bool | None:
     """Return whether the file of a place exists; None if this machine cannot tell."""
     try:
         _, name = lasting(place)
-        here, exists = place_of(Path(name)), Path(name).exists()
+        here, is_there = place_of(Path(name)), exists(name)
     except OSError, ValueError:
         return None
-    return exists if here == place or (exists and lasting(here) == lasting(place)) else None
+    return is_there if here == place or (is_there and lasting(here) == lasting(place)) else None
 
 
 def is_on_this_host(place: str) -> bool:

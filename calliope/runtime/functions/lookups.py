@@ -87,8 +87,8 @@ def attribute_of(holder: Any, name: str, *, load: bool) -> Any:
         found = getattr_static(holder, name)
         is_class = issubclass(type(holder), type)
         owner = holder if is_class else type(holder)
-        if not hasattr(type(found), "__get__") or getattr_static(owner, name, None) is not found:
-            return found
+        if not hasattr(type(found), "__get__") or not (is_class or getattr_static(owner, name, None) is found):
+            return found  # Python binds only what a class holds
         if type(found) in _BOUND_BY_PYTHON:
             return found.__get__(None if is_class else holder, owner)
     except AttributeError, TypeError:  # it is missing, its slot is empty, or it belongs to the metaclass

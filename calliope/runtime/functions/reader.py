@@ -64,10 +64,12 @@ def uses_from(start: Any, *, follows: Callable[[Use], bool], load: bool) -> Iter
 def functions_behind(value: Any) -> list[FunctionType]:
     """Return the functions that a value is or wraps, as a method, `partial`, `cache` or another decorator does."""
     layers: list[Any] = []
-    while value is not None and not any(value is each for each in layers):
+    while (callable(value) or type(value) is classmethod) and id(value) not in map(id, layers):
         layers.append(value)
         if type(value) in (MethodType, classmethod, staticmethod):
             value = value.__func__
+        elif type(value) is FunctionType:
+            value = vars(value).get("__wrapped__")
         else:
             value = value.func if type(value) is partial else getattr_static(value, "__wrapped__", None)
     return [each for each in layers if type(each) is FunctionType]

@@ -74,6 +74,8 @@ def digest_beyond(validators: list[Any], hooks: list[Any], classes: list[type]) 
 
 
 class _Reach:
+    """Follows names from the validators, in an order that is the same in each process, and collects lines of text."""
+
     def __init__(self, classes: list[type], described: list[Any]) -> None:
         self._package, self._described = package_of(classes[0]), {*map(id, described)}
         self._fields = {field.name for each in classes for field in declared_in(each) or ()}
@@ -105,11 +107,12 @@ class _Reach:
         if kind is Unknown or id(value) in outer:
             return ""
         if issubclass(kind, _SHOWN) and not issubclass(kind, Enum):
-            return "" if issubclass(kind, datetime) and value.microsecond else repr(value)  # it is from the clock
+            is_from_clock = issubclass(kind, datetime) and value.microsecond  # such as the time of the start
+            return "" if is_from_clock else repr(value)
         if issubclass(kind, tzinfo) and package_of(value) in STABLE:
             return repr(value)
         if (contents := self._contents(value)) is not None:
-            return repr([self._text(each, (*outer, id(value))) for each in contents]) if has_data else ""
+            return f"[{', '.join([self._text(each, (*outer, id(value))) for each in contents])}]" if has_data else ""
         if id(value) not in self._seen:
             self._seen[id(value)] = value
             self._enter(value, has_data=has_data)

@@ -19,6 +19,8 @@ def copied(value: Any) -> Any:
         return kind(map(copied, value))
     if kind is dict:
         return {key: copied(item) for key, item in value.items()}
+    if kind is frozendict:
+        return frozendict(copied(dict(value)))
     if isinstance(value, dict | list):
         return _copied_subclass(value)
     for each in kind.__mro__:

@@ -21,7 +21,6 @@ from replication import Node, QuorumTimeoutError
 from replication.spaces import Hub, Reader, Space
 
 TABLE = "CREATE TABLE IF NOT EXISTS work (technician TEXT PRIMARY KEY, minutes INTEGER NOT NULL)"
-ADD = "INSERT INTO work VALUES (:name, :minutes) ON CONFLICT (technician) DO UPDATE SET minutes = minutes + :minutes"
 
 PATIENCE_SECONDS = 60.0
 
@@ -42,7 +41,9 @@ async def office(space: Space) -> AsyncIterator[tuple[Projection[SqlTransaction]
 
         @work.on(Visited)
         def visited(record: RecordedEvent[Visited], rows: SqlTransaction) -> None:
-            rows.write(ADD, name=record.data.technician, minutes=record.data.minutes)
+            name, minutes = record.data.technician, record.data.minutes
+            rows.write(t"""INSERT INTO work VALUES ({name}, {minutes})
+                           ON CONFLICT (technician) DO UPDATE SET minutes = work.minutes + {minutes}""")
 
         async with work.running():
             yield work, view

@@ -45,7 +45,7 @@ async def main(folder: Path) -> None:
             print("anna, synced:", await tablet.lines())
         async with ben(hub.address) as tablet:
             await tablet.sync()
-            for inspection in (await tablet.inspections.find("status = :status", status="done")).values():
+            for inspection in (await tablet.inspections.find("status = 'done'")).values():
                 paths = [await tablet.node.files.fetch(each) for each in inspection.photos]
                 print("ben sees:", inspection.checklist, [path.read_bytes() for path in paths])
 

@@ -10,7 +10,6 @@ from examples.point_of_sale.shop import Sold
 from replication.spaces import Space
 
 TABLE = "CREATE TABLE IF NOT EXISTS bookings (number INTEGER PRIMARY KEY, sale TEXT, till TEXT, cents INTEGER)"
-BOOK = "INSERT INTO bookings (sale, till, cents) VALUES (:sale, :till, :cents)"
 
 
 @asynccontextmanager
@@ -20,7 +19,8 @@ async def keep_books(space: Space) -> AsyncIterator[SqlView]:
 
         @books.on(Sold)
         def book(event: RecordedEvent[Sold], rows: Any) -> None:
-            rows.write(BOOK, sale=event.data.sale_id, till=event.replica_id, cents=event.data.cents)
+            sold, till = event.data, event.replica_id
+            rows.write(t"INSERT INTO bookings (sale, till, cents) VALUES ({sold.sale_id}, {till}, {sold.cents})")
 
         async with books.running():
             yield view

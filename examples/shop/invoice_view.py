@@ -25,11 +25,6 @@ TABLES = (
     "CREATE INDEX IF NOT EXISTS invoice_created ON invoice (created)",
 )
 
-CHANGE = """UPDATE invoice
-    SET status = COALESCE(:status, status), received = received + :received, refunded = refunded + :refunded
-    WHERE id = :id"""
-"""All changes use one statement, because consecutive writes with the same statement are sent together."""
-
 
 @dataclass(frozen=True)
 class InvoiceDetails:
@@ -48,14 +43,10 @@ def invoice_projection(journal: Journal, view: SqlView) -> Projection[SqlTransac
 
     @projection.on(InvoiceCreated)
     def created(record: RecordedEvent[InvoiceCreated], rows: SqlTransaction) -> None:
-        rows.write(
-            "INSERT INTO invoice VALUES (:id, :customer, 'open', :pay_until, :amount, 0, 0, :created)",
-            id=record.stream_id,
-            customer=record.data.customer,
-            pay_until=(record.timestamp + record.data.pay_within).isoformat(),
-            amount=cents_of(record.data.amount),
-            created=record.position,
-        )
+        invoice, pay_until = record.data, (record.timestamp + record.data.pay_within).isoformat()
+        rows.write(t"""INSERT INTO invoice VALUES (
+            {record.stream_id}, {invoice.customer}, 'open', {pay_until}, {cents_of(invoice.amount)}, 0, 0,
+            {record.position})""")
 
     @projection.on(InvoicePaid)
     def paid(record: RecordedEvent[InvoicePaid], rows: SqlTransaction) -> None:
@@ -79,7 +70,10 @@ def invoice_projection(journal: Journal, view: SqlView) -> Projection[SqlTransac
 def _change(
     rows: SqlTransaction, invoice: str, *, status: str | None = None, received: int = 0, refunded: int = 0
 ) -> None:
-    rows.write(CHANGE, id=invoice, status=status, received=received, refunded=refunded)
+    """All changes use one statement, because consecutive writes with the same statement are sent together."""
+    rows.write(t"""UPDATE invoice
+        SET status = COALESCE({status}, status), received = received + {received}, refunded = refunded + {refunded}
+        WHERE id = {invoice}""")
 
 
 class Invoices:
@@ -93,7 +87,7 @@ class Invoices:
         return list(map(_details, rows))
 
     async def one(self, id: str) -> InvoiceDetails | None:  # noqa: A002 - the path names it so
-        rows = await self._view.fetch("SELECT * FROM invoice WHERE id = :id", id=id)
+        rows = await self._view.fetch(t"SELECT * FROM invoice WHERE id = {id}")
         return _details(rows[0]) if rows else None
 
 

@@ -19,8 +19,6 @@ TABLES = (
     'CREATE INDEX IF NOT EXISTS order_created ON "order" (created)',
 )
 
-SET_STATUS = 'UPDATE "order" SET status = :status, reason = :reason WHERE id = :id'
-
 
 @dataclass(frozen=True)
 class OrderDetails:
@@ -37,31 +35,31 @@ def order_projection(journal: Journal, view: SqlView) -> Projection[SqlTransacti
 
     @projection.on(OrderPlaced)
     def placed(record: RecordedEvent[OrderPlaced], rows: SqlTransaction) -> None:
-        rows.write(
-            """INSERT INTO "order" VALUES (:id, :customer, 'placed', '', :total, :created)""",
-            id=record.stream_id,
-            customer=record.data.customer,
-            total=cents_of(record.data.total),
-            created=record.position,
-        )
+        order = record.data
+        rows.write(t"""INSERT INTO "order" VALUES (
+            {record.stream_id}, {order.customer}, 'placed', '', {cents_of(order.total)}, {record.position})""")
 
     @projection.on(CancellationRequested)
     def cancelling(record: RecordedEvent[CancellationRequested], rows: SqlTransaction) -> None:
-        rows.write(SET_STATUS, id=record.stream_id, status="being cancelled", reason=record.data.reason)
+        _set_status(rows, record.stream_id, "being cancelled", record.data.reason)
 
     @projection.on(OrderPaid)
     def paid(record: RecordedEvent[OrderPaid], rows: SqlTransaction) -> None:
-        rows.write(SET_STATUS, id=record.stream_id, status="paid", reason="")
+        _set_status(rows, record.stream_id, "paid")
 
     @projection.on(OrderCancelled)
     def cancelled(record: RecordedEvent[OrderCancelled], rows: SqlTransaction) -> None:
-        rows.write(SET_STATUS, id=record.stream_id, status="cancelled", reason=record.data.reason)
+        _set_status(rows, record.stream_id, "cancelled", record.data.reason)
 
     @projection.on(OrderCompleted)
     def completed(record: RecordedEvent[OrderCompleted], rows: SqlTransaction) -> None:
-        rows.write(SET_STATUS, id=record.stream_id, status="completed", reason="")
+        _set_status(rows, record.stream_id, "completed")
 
     return projection
+
+
+def _set_status(rows: SqlTransaction, order: str, status: str, reason: str = "") -> None:
+    rows.write(t'UPDATE "order" SET status = {status}, reason = {reason} WHERE id = {order}')
 
 
 class Orders:
@@ -74,7 +72,7 @@ class Orders:
         return list(map(_details, await self._view.fetch('SELECT * FROM "order" ORDER BY created DESC LIMIT 100')))
 
     async def one(self, id: str) -> OrderDetails | None:  # noqa: A002 - the path names it so
-        rows = await self._view.fetch('SELECT * FROM "order" WHERE id = :id', id=id)
+        rows = await self._view.fetch(t'SELECT * FROM "order" WHERE id = {id}')
         return _details(rows[0]) if rows else None
 
 

@@ -29,8 +29,6 @@ TABLES = (
     "CREATE INDEX IF NOT EXISTS reservation_created ON reservation (created)",
 )
 
-SET_STATUS = "UPDATE reservation SET status = :status WHERE id = :id"
-
 
 @dataclass(frozen=True)
 class ReservationLine:
@@ -62,41 +60,35 @@ def reservation_projection(journal: Journal, view: SqlView) -> Projection[SqlTra
 
     @projection.on(ReservationCreated)
     def created(record: RecordedEvent[ReservationCreated], rows: SqlTransaction) -> None:
-        rows.write(
-            "INSERT INTO reservation VALUES (:id, :customer, 'open', :created)",
-            id=record.stream_id,
-            customer=record.data.customer,
-            created=record.position,
-        )
+        customer = record.data.customer
+        rows.write(t"INSERT INTO reservation VALUES ({record.stream_id}, {customer}, 'open', {record.position})")
 
     @projection.on(ProductReserved)
     def reserved(record: RecordedEvent[ProductReserved], rows: SqlTransaction) -> None:
         line = record.data.line
-        rows.write(
-            "INSERT INTO reservation_line VALUES (:id, :number, :product, :price, :quantity)",
-            id=record.stream_id,
-            number=record.sequence_number,
-            product=line.product,
-            price=cents_of(line.price),
-            quantity=line.quantity,
-        )
+        rows.write(t"""INSERT INTO reservation_line VALUES (
+            {record.stream_id}, {record.sequence_number}, {line.product}, {cents_of(line.price)}, {line.quantity})""")
 
     @projection.on(ReservationConfirmed)
     def confirmed(record: RecordedEvent[ReservationConfirmed], rows: SqlTransaction) -> None:
-        rows.write(SET_STATUS, id=record.stream_id, status="confirmed")
+        _set_status(rows, record.stream_id, "confirmed")
 
     @projection.on(ReservationClosed)
     def closed(record: RecordedEvent[ReservationClosed], rows: SqlTransaction) -> None:
-        rows.write(SET_STATUS, id=record.stream_id, status="closed")
+        _set_status(rows, record.stream_id, "closed")
 
     @projection.on(ReservationCancelled)
     def cancelled(record: RecordedEvent[ReservationCancelled], rows: SqlTransaction) -> None:
-        rows.write(SET_STATUS, id=record.stream_id, status="cancelled")
+        _set_status(rows, record.stream_id, "cancelled")
 
     return projection
 
 
-_SUMMARY = """SELECT id, customer, status, COALESCE(SUM(price * quantity), 0) AS total
+def _set_status(rows: SqlTransaction, reservation: str, status: str) -> None:
+    rows.write(t"UPDATE reservation SET status = {status} WHERE id = {reservation}")
+
+
+_SUMMARY = t"""SELECT id, customer, status, COALESCE(SUM(price * quantity), 0) AS total
     FROM reservation LEFT JOIN reservation_line ON reservation = id"""
 
 
@@ -107,15 +99,15 @@ class Reservations:
         self._view = view
 
     async def newest(self) -> list[ReservationSummary]:
-        rows = await self._view.fetch(f"{_SUMMARY} GROUP BY id ORDER BY created DESC LIMIT 100")
+        rows = await self._view.fetch(t"{_SUMMARY} GROUP BY id ORDER BY created DESC LIMIT 100")
         return [ReservationSummary(*_summary(row)) for row in rows]
 
     async def one(self, id: str) -> ReservationDetails | None:  # noqa: A002 - the path names it so
-        rows = await self._view.fetch(f"{_SUMMARY} WHERE id = :id GROUP BY id", id=id)
+        rows = await self._view.fetch(t"{_SUMMARY} WHERE id = {id} GROUP BY id")
         if not rows:
             return None
         lines = await self._view.fetch(
-            "SELECT product, price, quantity FROM reservation_line WHERE reservation = :id ORDER BY number", id=id
+            t"SELECT product, price, quantity FROM reservation_line WHERE reservation = {id} ORDER BY number"
         )
         return ReservationDetails(
             *_summary(rows[0]),

@@ -32,17 +32,13 @@ def shipment_projection(journal: Journal, view: SqlView) -> Projection[SqlTransa
 
     @projection.on(ShipmentCreated)
     def created(record: RecordedEvent[ShipmentCreated], rows: SqlTransaction) -> None:
-        rows.write(
-            "INSERT INTO shipment VALUES (:id, :customer, 'created', :pieces, :created)",
-            id=record.stream_id,
-            customer=record.data.customer,
-            pieces=sum(line.quantity for line in record.data.lines),
-            created=record.position,
-        )
+        pieces = sum(line.quantity for line in record.data.lines)
+        rows.write(t"""INSERT INTO shipment VALUES (
+            {record.stream_id}, {record.data.customer}, 'created', {pieces}, {record.position})""")
 
     @projection.on(ShipmentDelivered)
     def delivered(record: RecordedEvent[ShipmentDelivered], rows: SqlTransaction) -> None:
-        rows.write("UPDATE shipment SET status = 'delivered' WHERE id = :id", id=record.stream_id)
+        rows.write(t"UPDATE shipment SET status = 'delivered' WHERE id = {record.stream_id}")
 
     return projection
 
@@ -58,7 +54,7 @@ class Shipments:
         return list(map(_details, rows))
 
     async def one(self, id: str) -> ShipmentDetails | None:  # noqa: A002 - the path names it so
-        rows = await self._view.fetch("SELECT * FROM shipment WHERE id = :id", id=id)
+        rows = await self._view.fetch(t"SELECT * FROM shipment WHERE id = {id}")
         return _details(rows[0]) if rows else None
 
 

@@ -42,26 +42,13 @@ async def test_a_block_is_stored_although_an_iterator_keeps_its_transaction_open
     assert (await text_of(notes), caplog.text) == ("found", "")
 
 
-async def test_a_change_after_the_block_gets_one_warning_and_the_copy_is_freed(notes, caplog):
+async def test_the_copy_is_freed_after_its_block(notes):
     async with notes.edit("plan") as doc:
-        doc["text"] = Text("abc")
-    assert (str(doc["text"]), caplog.text) == ("abc", "")
-    del doc["text"][0]
-    del doc["text"][0]
-    assert caplog.text.count("after its `edit` block") == 1
+        doc["card"] = Map({"tags": []})
+        assert doc["card"]["tags"] == []
     reference = weakref.ref(doc)
     del doc
     assert reference() is None
-
-
-async def test_a_list_that_is_changed_in_place_gets_a_warning_unless_it_is_assigned(notes, caplog):
-    async with notes.edit("plan") as doc:
-        doc["card"] = card = Map({"tags": [], "size": [float("nan")]})
-        card["tags"] += card["size"]
-    assert not caplog.text
-    async with notes.edit("plan") as doc:
-        doc.get("card", type=Map)["tags"].append("lost")
-    assert "in place" in caplog.text
 
 
 async def test_a_shared_type_is_not_replaced_by_an_empty_one(notes):

@@ -71,9 +71,8 @@ async def test_edits_share_a_client_unless_they_overlap(anywhere):
             await append(anywhere, "b")
     assert sorted(await text_of(anywhere)) == list("aaabbb")
     assert len(clocks_in((await anywhere.read("plan")).get_state())) == 2
-    doc["text"].insert(0, "late")
     with pytest.raises(DocumentError, match="after its `edit` block"):
-        doc.get_update()
+        doc["text"].insert(0, "late")
 
 
 async def test_only_a_subdocument_with_content_is_refused(notes):

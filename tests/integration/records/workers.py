@@ -48,7 +48,7 @@ async def check_new_worker(records):
     graz, porto = {"graz": New("Graz")}, {"porto": New("Porto", "web", "blocked")}
     await new.insert_many(porto)
     assert await new.find() == graz | porto
-    assert await new.find("note = 'none'") == graz
+    assert await new.find("note = 'none'") == await new.find(t"town = {'Graz'}") == graz
     assert await new.find(order_by="town", offset=1, limit=1) == await new.search("block") == porto
     assert [*await new.unreadable()] == ["lyon"]
     assert await records.sql("SELECT max(town), sum(unsynced('customers', id)) FROM customers") == [("Porto", 2)]

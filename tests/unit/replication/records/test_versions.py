@@ -242,7 +242,7 @@ async def test_unreadable_records_are_logged_once_after_each_start(tmp_path, cap
     async with alone(tmp_path, OldPart) as (_, _, things):
         await things.insert([OldPart("a"), OldPart("b")])
     for count in (1, 2):
-        async with alone(tmp_path) as (_, _, things):
+        async with alone(tmp_path, removed=["name"]) as (_, _, things):
             assert await things.find(skip_unreadable=True) == await things.find(skip_unreadable=True) == {}
         assert caplog.text.count("things has records that do not fit") == count
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from calliope.web.documents.errors import DocumentError
 
 _NAN = sentinel("_NAN")
+_SINGLE = frozenset({str, int, float, bool, type(None)})
 
 
 class Held(NamedTuple):
@@ -75,8 +76,10 @@ class HeldValues:
 def _copy_of(value: Any) -> Any:
     """Return a value with dicts and lists of its own."""
     if isinstance(value, dict):
-        return {key: _copy_of(each) for key, each in value.items()}
-    return [*map(_copy_of, value)] if isinstance(value, (list, tuple)) else value
+        return {key: each if type(each) in _SINGLE else _copy_of(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [each if type(each) in _SINGLE else _copy_of(each) for each in value]
+    return value
 
 
 def _now_at(held: Held) -> list[Any]:

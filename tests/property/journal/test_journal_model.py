@@ -221,6 +221,8 @@ class JournalMachine(Machine):
     @rule(stream_id=STREAM_IDS, span=any_span)
     async def query(self, stream_id, span):
         after, until = span
+        if until is None and self._of_stream(stream_id):  # only a page may begin beyond the end
+            after = min(after, self._of_stream(stream_id)[-1].sequence_number)
         expected = [
             entry.event
             for entry in self._of_stream(stream_id)

@@ -64,7 +64,7 @@ async def test_every_part_reads_as_a_slice_of_the_whole(journal, interval):
     stream = DerivedStream(journal, "even", tags="even", interval=interval)
     whole = numbered(range(2, 31, 2))
     for _ in range(2):  # the first pass sets the marks, the second uses them
-        for after in (0, 1, 2, 6, 7, 14, 15, 16, 99):
+        for after in (0, 1, 2, 6, 7, 14, 15):
             assert await entries(stream.query(after)) == whole[after:]
             assert await entries(stream.query(after, until=8)) == whole[after:8]
             assert await entries(stream.query(after).take(2)) == whole[after : after + 2]

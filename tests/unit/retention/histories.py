@@ -42,4 +42,5 @@ async def mixed_history(whole: Journal, bare: Journal, seed: int) -> None:
             streams[stream_id] = []
         await check()
         assert len(await numbers(bare, stream_id)) == min(len(streams[stream_id]), 1)
-        assert await whole.event_stream(stream_id, UntypedEvent).records().run_collect() == streams[stream_id]
+        left = whole.event_stream(stream_id, UntypedEvent).records(skip_removed=not streams[stream_id])
+        assert await left.run_collect() == streams[stream_id]

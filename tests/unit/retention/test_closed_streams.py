@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from calliope import AggregateClosedError, Journal, UntypedEvent
+from calliope import AggregateClosedError, EventsRemovedError, Journal, UntypedEvent
 from calliope.copying import copy_journal
 from calliope.domain import Decider, Repository
 
@@ -61,7 +61,7 @@ async def test_streams_that_an_earlier_release_archived_are_closed_too(tmp_path)
         assert (await counters(journal).execute("d", "count")).version == 1
 
 
-async def test_queries_warn_once_for_each_closed_stream_and_repositories_do_not(whole, bare, monkeypatch, caplog):
+async def test_queries_of_closed_streams_raise_and_other_readers_warn_once(whole, bare, monkeypatch, caplog):
     for stream_id in ("a1", "a2", "b"):
         await counters(whole).execute(stream_id, "count")
     assert await bare.event_stream("new", UntypedEvent).query().run_collect() == []
@@ -72,6 +72,7 @@ async def test_queries_warn_once_for_each_closed_stream_and_repositories_do_not(
     assert await bare.event_stream("a1", UntypedEvent).query(skip_removed=True).run_collect() == []
     assert not caplog.text
     for _ in range(2):
-        assert await bare.event_stream("a1", UntypedEvent).query().run_collect() == []
+        with pytest.raises(EventsRemovedError, match="'a1' was archived as a whole"):
+            await bare.event_stream("a1", UntypedEvent).query().run_collect()
         assert (await bare.event_stream("a2", UntypedEvent)._restore(int)).records == []
-    assert [each.args for each in caplog.records] == [("a1",), ("a2",)]
+    assert [each.args for each in caplog.records] == [("a2",)]

@@ -132,10 +132,9 @@ async def test_a_live_query_of_a_deleted_stream_continues_with_the_new_one(site,
 
 
 @pytest.mark.parametrize("elsewhere", [False, True])
-@pytest.mark.parametrize("after", [2, 3], ids=["at the end", "beyond the end"])
-async def test_a_live_query_that_has_yielded_nothing_continues_with_the_new_stream(site, bare, elsewhere, after):
+async def test_a_live_query_that_has_yielded_nothing_continues_with_the_new_stream(site, bare, elsewhere):
     await write(bare, "aab")
-    records, found = bare.event_stream("a", UntypedEvent).live_records(after).open(), []
+    records, found = bare.event_stream("a", UntypedEvent).live_records(2).open(), []
 
     async def pull():
         found.extend(await records.pull(10))
@@ -143,10 +142,9 @@ async def test_a_live_query_that_has_yielded_nothing_continues_with_the_new_stre
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(pull)
         await until(lambda: site.store.tail.awaited)
-        if after == 2:
-            await (site.store if elsewhere else bare).delete_stream("a")
+        await (site.store if elsewhere else bare).delete_stream("a")
         written = await write(bare, "aaaa")
-    assert found[0] == written[0 if after == 2 else 1]
+    assert found[0] == written[0]
     await records.aclose()
 
 

@@ -361,9 +361,8 @@ async def test_a_checked_page_ends_with_an_id_and_the_next_page_is_empty(route, 
         async with berlin.client.get(f"{route}?limit=1") as response:
             page = await response.json()
         assert page["next"] == page["events"][0]["feed_id"]
-        for after in (1,) if route == "/events" else (1, 2):
-            async with berlin.client.get(f"{route}?after={after}") as response:
-                assert (await response.json())["events"] == []
+        assert (await berlin.get(route, after="1"))["events"] == []
+        assert "is beyond the last event" in (await berlin.get(route, 409, after="2"))["error"]
     assert not caplog.messages
 
 

@@ -7,12 +7,14 @@ on. `aggregates/home.py` and `reacting/home.py` build on this module.
 import logging
 from collections.abc import Callable, Mapping
 from typing import NoReturn
+from uuid import UUID
 
 import anyio
 
 from calliope.domain.errors import HomeError
 from calliope.errors import JournalError
 from calliope.journal import Journal
+from calliope.limits import id_text
 from calliope.stores.versioned import checked_replica_id
 from calliope.streams.site import Site, SiteWatch
 
@@ -33,11 +35,13 @@ def watch_of(journal: Journal) -> SiteWatch:
     return journal._site  # noqa: SLF001 - not for users
 
 
-def checked_home(home: str | None) -> str | None:
-    """Return the `home` of a follower or a job if it is valid; else raise `TypeError` or `ValueError`."""
-    if home is not None and not isinstance(home, str):
+def checked_home(home: str | UUID | None) -> str | None:
+    """Return the `home` of a follower or a job as text if it is valid; else raise `TypeError` or `ValueError`."""
+    if home is not None and not isinstance(home, str | UUID):
         raise TypeError(f"home must be a replica id or EVERY_SITE, not {home!r:.100}")
-    return home if home in (None, EVERY_SITE) else checked_replica_id(home)
+    if home is None:
+        return None
+    return EVERY_SITE if home == EVERY_SITE else checked_replica_id(id_text(home))
 
 
 def check_alone(site: Site, title: str) -> None:

@@ -5,9 +5,10 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Self
+from uuid import UUID
 
 from calliope.errors import shortened
-from calliope.limits import RESERVED, STREAM_ID_BYTES_MAX, checked_text
+from calliope.limits import RESERVED, STREAM_ID_BYTES_MAX, checked_text, id_text
 from calliope.personal.snapshots import is_encrypted
 from calliope.retention.snapshots.stream import SNAPSHOTS_KEPT, covered_by_kept, needs_archive, snapshots_id
 from calliope.retention.stream_ends import PAGE_RECORDS, last_record, last_removed, records_left
@@ -55,7 +56,7 @@ class Choice:
     @classmethod
     def of(
         cls,
-        stream_id: str | None,
+        stream_id: str | UUID | None,
         prefix: str,
         tags: str | Collection[str],
         older_than: timedelta | datetime | None,
@@ -70,7 +71,7 @@ class Choice:
             TypeError, ValueError: an argument is invalid, or there is no condition.
         """
         if stream_id is not None:
-            check_unreserved("stream_id", stream_id)
+            check_unreserved("stream_id", stream_id := id_text(stream_id))
         if prefix != "":
             check_unreserved("prefix", prefix)
         before = None if older_than is None else time_before(older_than, now)

@@ -274,7 +274,7 @@ async def test_invalid_arguments_are_rejected_and_change_nothing(memory_journal:
 
 @pytest.mark.parametrize("stream_id", [None, 7, b"a"])
 async def test_a_stream_id_is_text_or_an_identifier(memory_journal: Journal, stream_id):
-    with pytest.raises(TypeError, match="stream_id must be a str or an Identifier"):
+    with pytest.raises(TypeError, match="stream_id must be a str, a UUID or an Identifier"):
         await accounts(memory_journal).execute(stream_id, Deposit(1))
     with pytest.raises(ValueError, match="stream_id must not be empty"):
         await accounts(memory_journal).load("")

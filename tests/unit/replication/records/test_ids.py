@@ -46,7 +46,7 @@ async def test_an_id_is_only_text(device):
 
 async def test_an_invalid_id_changes_nothing(device):
     kept = await device.things.insert(Inspection("Mill"))
-    for wrong in ("", "a\0", "\udc80", "x" * 490, 7, uuid4(), b"a"):
+    for wrong in ("", "a\0", "\udc80", "x" * 490, 7, b"a"):
         with pytest.raises((TypeError, ValueError), match="id"):
             await device.things.insert(Inspection("Dam"), id=wrong)
     for wrong in (7, [kept, 7], None):
@@ -124,7 +124,7 @@ async def test_an_id_that_the_class_refuses_is_not_stored(tmp_path):
         assert await things.unreadable() == {}
 
 
-@pytest.mark.parametrize("hint", [int, UUID, Annotated[str, Text]])
+@pytest.mark.parametrize("hint", [int, str | UUID, Annotated[str, Text]])
 def test_the_field_id_is_plain_text(hint):
     with pytest.raises(TypeError, match="holds the id"):
         Shape(make_dataclass("Holder", [("id", hint)]))

@@ -289,6 +289,7 @@ class JournalMachine(Machine):
     )
     async def begin_to_read_live(self, name, stream_id, tag, after):
         if stream_id is not None:
+            after = min(after, len(self._of_stream(stream_id)))  # a later number is refused
             reader = LiveReader(
                 lambda journal, place: journal.event_stream(stream_id, Event).live_records(place),
                 lambda entry: entry.stream_id == stream_id,

@@ -6,7 +6,8 @@ cache: without it the commands are delivered again, under the same ids.
 """
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 
 from calliope.domain.reacting.own_streams import reserved_name
 from calliope.domain.receptors.commands import ReceptorCommand
@@ -30,11 +31,13 @@ class AnsweredCommands:
         self._snapshot_id = reserved_name("answered", name)
         self._by_position: dict[int, list[str]] = {}
         self._loaded: set[str] = set()
+        self._left_open: set[int] | None = None  # the events that still need the saved ids; None if none are saved
 
-    async def load(self) -> set[str]:
-        """Read and return what the last run has saved."""
+    async def load(self, left_open: Collection[int] = ()) -> set[str]:
+        """Read and return what the last run has saved. `left_open` has the positions of its open events."""
         snapshot = await self._snapshots.load_snapshot(self._snapshot_id, list[str])
         self._loaded = set(() if snapshot is None else snapshot.state)
+        self._left_open = set(left_open) if self._loaded else None
         return self._loaded
 
     def without_answered(self, commands: Sequence[ReceptorCommand]) -> list[ReceptorCommand]:
@@ -51,6 +54,15 @@ class AnsweredCommands:
     def forget(self, position: int) -> None:
         """Forget the commands of an event, because all of them were answered."""
         self._by_position.pop(position, None)
+        if self._left_open:
+            self._left_open.discard(position)
+
+    async def delete_if_outdated(self) -> None:
+        """Delete the saved ids once their events are finished. Otherwise each later run would report them again."""
+        if self._left_open == set():
+            self._left_open = None
+            with suppress(CalliopeError):  # they do no harm
+                await self._snapshots.delete_snapshots(self._snapshot_id)
 
     async def save(self) -> None:
         """Save the commands for the next run, if there are any and the journal allows it."""

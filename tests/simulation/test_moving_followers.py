@@ -1,9 +1,11 @@
 """A follower's home moves, is killed, loses its disk or is restored, at random moments, while all sites write.
 
-No effect may be lost. An effect may come again only if its home was killed just then, or lost its disk within seconds.
+Before a move, the program stops cleanly, also between the commands of one event, or ends by SIGTERM or by a kill.
+No effect may be lost. An effect may come again only if its program ended just then, or lost its disk within seconds.
 """
 
 from collections import defaultdict
+from dataclasses import dataclass
 from itertools import count, pairwise
 from random import Random
 
@@ -12,13 +14,26 @@ import pytest
 
 from calliope.domain import AtLeastOnce, JournalOffsets, ParkedEvents, Projection, Receptor, Send
 from calliope.domain.reacting.moves import reporting
+from calliope.domain.reacting.moves.marks import Series
 from tests.helpers.scale import scaled
+from tests.helpers.waiting import until
 from tests.simulation.node_stories import copy_of
 from tests.unit.replication.homes.box_office import Sold, settle
 from tests.unit.replication.nodes.operation.clusters import in_virtual_time
 
 SITES = ["berlin", "lisbon", "oslo"]
 REPEATED_SECONDS = {"kill": 1.0, "lose": reporting.MARK_SECONDS + 2, "restore": reporting.MARK_SECONDS + 2}
+STOPS = ["move", "move within an event"]
+SIGNALS = ["move after SIGTERM", "move after a kill"]
+"""Without a handler for SIGTERM, no code runs after either signal. SIGTERM finds the follower idle, a kill at work."""
+
+READERS = [f"reader-{number}" for number in range(6)]
+
+
+@dataclass
+class Mail:
+    number: int
+    part: str
 
 
 class Story:
@@ -30,32 +45,42 @@ class Story:
         self.faults: list[tuple[float, float]] = []  # the times at which effects may have been forgotten
         self.failing: set[tuple[int, str]] = set()
         self.numbers = count()
+        self.newsletters: set[int] = set()  # the sales that a receptor sends to all readers, one after another
         self.live = None  # the journal whose effects count: a killed follower does nothing more
 
-    def follower(self, home: str):
-        journal = self.cluster.nodes[home].journal
+    def parts_of(self, number: int) -> list[str]:
+        return READERS if number in self.newsletters else self.parts
 
-        async def send(part: str, sold: Sold) -> None:
+    def commands_for(self, record) -> list[Send]:
+        number, stream_id = record.data.seats, record.stream_id
+        if number in self.newsletters:
+            return [Send(Mail(number, part), to="list") for part in READERS]
+        return [Send(Mail(number, part), to=f"{part} {stream_id}") for part in self.parts]
+
+    def follower(self, home: str, site: str = ""):
+        journal = self.cluster.nodes[site or home].journal
+
+        async def send(number: int, part: str) -> None:
             await anyio.sleep(self.random.random() / 5)
-            if (sold.seats, part) in self.failing:
+            if (number, part) in self.failing:
                 raise ValueError("no such address")
             if self.live is journal:
-                self.times[sold.seats, part].append(anyio.current_time())
+                self.times[number, part].append(anyio.current_time())
 
         options = self.options | {"home": home, "attempts": 1}
         if self.kind == "receptor":
             return Receptor(
                 journal,
                 "mails",
-                lambda record: [Send(record.data, to=f"{part} {record.stream_id}") for part in self.parts],
+                self.commands_for,
                 events=Sold,
-                commands=Sold,
-                deliver=lambda to, sold, command_id: send(to.split()[0], sold),
+                commands=Mail,
+                deliver=lambda to, mail, command_id: send(mail.number, mail.part),
                 **options,
             )
         target = AtLeastOnce(None, JournalOffsets(journal))
         mails = Projection("mails", journal, target, depends_on_order=False, **options)
-        mails.on(Sold)(lambda record, _: send("mail", record.data))
+        mails.on(Sold)(lambda record, _: send(record.data.seats, "mail"))
         return mails
 
     async def sell(self, seconds: float) -> None:
@@ -67,16 +92,27 @@ class Story:
                 site, number = self.random.choice(SITES), next(self.numbers)
                 if self.random.random() < 0.02:
                     self.failing.add((number, self.random.choice(self.parts)))
-                stream = self.cluster.nodes[site].journal.replicated_event_stream(
-                    f"hall-{self.random.randrange(6)}", Sold, replica_id=site, follows="journal"
-                )
-                await stream.persist(Sold(number))
+                await self.write(site, number)
+
+    async def write(self, site: str, number: int) -> None:
+        stream = self.cluster.nodes[site].journal.replicated_event_stream(
+            f"hall-{self.random.randrange(6)}", Sold, replica_id=site, follows="journal"
+        )
+        await stream.persist(Sold(number))
+
+    async def begin_newsletter(self, home: str) -> None:
+        """Return when a receptor has sent some commands of one event, and may have parked one."""
+        self.newsletters.add(number := next(self.numbers))
+        if self.random.random() < 0.7:
+            self.failing.add((number, self.random.choice(READERS[:2])))
+        await self.write(home, number)
+        await until(lambda: self.times[number, READERS[2]], pause=0.01)
 
     async def turn(self, home: str) -> str:
         """Run at a home until something happens to it; return the next home."""
         cluster, others = self.cluster, [each for each in SITES if each != home]
         self.live, backup = cluster.nodes[home].journal, copy_of(cluster.stores[home])
-        fault = self.random.choice(["move", "move", "kill", "lose", "restore"])
+        fault = self.random.choice([*STOPS, *SIGNALS, *REPEATED_SECONDS])
         async with self.follower(home).running():
             await anyio.sleep(0.5)
             await self.sell(self.random.uniform(0, 8))
@@ -84,15 +120,23 @@ class Story:
             if self.random.random() < 0.5:
                 self.failing.clear()
             await self.sell(self.random.uniform(0, 16))
-            if fault != "move":
+            if fault == "move within an event" and self.kind == "receptor":
+                await self.begin_newsletter(home)
+            if fault == "move after SIGTERM":
+                await anyio.sleep(2)
+            if fault not in STOPS:
                 now, self.live, killed = anyio.current_time(), None, copy_of(cluster.stores[home])
-                self.faults.append((now - REPEATED_SECONDS[fault], now))
+                self.faults.append((now - REPEATED_SECONDS["kill" if fault in SIGNALS else fault], now))
                 cluster.part([home], others)
-        if fault != "move":
+        if fault not in STOPS:
             await cluster.stop(home)
             cluster.network.heal()
-            cluster.stores[home] = {"kill": killed, "lose": None, "restore": backup}[fault]
+            cluster.stores[home] = {"lose": None, "restore": backup}.get(fault, killed)
             await cluster.start(home, *others)
+        if fault in SIGNALS:  # the first step of a move
+            await settle()  # the journal is a copy, so its node catches up first
+            async with self.follower(others[0], site=home).running():
+                await anyio.sleep(1)
         await self.sell(2)
         await settle()
         if fault != "kill":
@@ -116,7 +160,7 @@ class Story:
             await anyio.sleep(100)
         numbers = [record.data.seats async for record in journal.records(types=Sold, event_type=Sold)]
         assert len(numbers) > 100
-        lost = [(number, part) for number in numbers for part in self.parts if not self.times[number, part]]
+        lost = [(number, part) for number in numbers for part in self.parts_of(number) if not self.times[number, part]]
         assert not lost, "effects were lost"
         repeated = [
             effect
@@ -134,6 +178,10 @@ async def test_no_effect_is_lost_and_only_the_last_ones_before_a_fault_are_repea
     await Story(cluster, kind, seed).run()
 
 
+def _all_listed(series: Series) -> set[str]:
+    return {command_id for mark in series._answering for command_id in mark.answered}
+
+
 async def _nothing(*_) -> None:
     pass
 
@@ -144,8 +192,16 @@ async def _nothing(*_) -> None:
         (reporting.Reporter, "_list_parked", _nothing, "lost"),
         (reporting.Reporter, "report_at_last", _nothing, "repeated"),
         (reporting, "MARK_SECONDS", 60, "repeated"),
+        (reporting.Reporter, "report_leaving", _nothing, "repeated"),
+        (Series, "answered", property(_all_listed), "lost"),
     ],
-    ids=["parked work is not listed", "no last mark", "rare marks"],
+    ids=[
+        "parked work is not listed",
+        "no last mark",
+        "rare marks",
+        "no report on leaving",
+        "parked counts as answered",
+    ],
 )
 def test_a_planted_fault_is_found(monkeypatch, owner, name, fault, finding):
     monkeypatch.setattr(owner, name, fault)

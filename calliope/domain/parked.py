@@ -60,10 +60,13 @@ class ParkedEvents:
             await log.retry(parked.position)
 
     async def skip(self, parked: Parked) -> None:
-        """Skip an event or a command forever.
+        """Skip an event or a command forever: no worker tries it again.
+
+        If a worker is in an attempt, this waits a few seconds for the outcome. If that worker was killed on another
+        machine, it waits for 15 seconds.
 
         Raises:
-            ValueError: it is no longer parked.
+            ValueError: it is no longer parked, or an attempt goes on; nothing was skipped.
         """
         for log in await self._logs_with(parked):
             await log.skip(parked.position)

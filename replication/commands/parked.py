@@ -74,7 +74,8 @@ def retry(positions: tuple[str, ...], journal: str | None, follower: str | None)
 def skip(positions: tuple[str, ...], journal: str | None, follower: str | None) -> None:
     """Continue without the parked event at each POSITION. This is permanent.
 
-    `calliope parked` lists the positions. The event stays in the journal.
+    `calliope parked` lists the positions. The event stays in the journal. The command fails if a worker is trying the
+    event again, unless that attempt fails within a few seconds.
     """
     opened, numbers = _journal_and_positions(positions, journal)
     anyio.run(_run, opened, follower, (), numbers)
@@ -110,7 +111,10 @@ async def _run(
                 await events.retry(each)
                 echo(f"{printable(each.follower)} will retry the event at position {each.position}")
             elif each.position in skipped:
-                await events.skip(each)
+                try:
+                    await events.skip(each)
+                except ValueError as error:
+                    raise CalliopeError(str(error)) from None
                 echo(f"{printable(each.follower)} will skip the event at position {each.position}")
 
 

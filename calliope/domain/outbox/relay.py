@@ -32,6 +32,7 @@ from calliope.domain.reacting.leader_election import Turn, TurnLostError, queued
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import ERROR_CHARACTERS_MAX, storable
 from calliope.domain.reacting.stop import Stop, run_work, stoppable
+from calliope.events.codec import UntypedEvent
 from calliope.flow.arguments import check_seconds
 from calliope.flow.clock import Clock, check_clock
 from calliope.journal import Journal
@@ -132,9 +133,26 @@ class Relay:
             await table.retry(row)
 
     async def discard(self, row: ParkedRow) -> None:
-        """Delete a parked row for ever, so that the later rows continue. Do nothing if it is no longer parked."""
+        """Delete a parked row for ever, so that the later rows continue. Do nothing if it is deleted already.
+
+        Raises:
+            OutboxError: the row was retried, so the journal has its event or will get it; nothing was deleted.
+        """
         async with self._table() as table:
-            await table.discard(row)
+            if is_parked := await table.is_parked(row):
+                await table.discard(row)
+        if is_parked is False or (is_parked is None and await self._has_stored(row)):
+            raise OutboxError(
+                f"the row of event {row.event_id!r} in stream {row.stream_id!r} was retried, and is no longer parked;"
+                " nothing was deleted. Discard it if the relay parks it again"
+            )
+
+    async def _has_stored(self, row: ParkedRow) -> bool:
+        # Not the stream's own handle: that refuses a replicated stream, for which a row may have been parked.
+        records = self._journal.records(prefix=row.stream_id, event_type=UntypedEvent, skip_removed=True)
+        wanted = row.stream_id, row.event_id, False
+        found = records.filter(lambda each: (each.stream_id, each.id, each.is_replicated) == wanted)
+        return await found.run_first(None) is not None
 
     async def _run(self, stop: Stop, begun: anyio.Event, tasks: TaskGroup) -> None:
         outages = Outages(f"the relay of outbox {self._name}", self._clock.sleep)

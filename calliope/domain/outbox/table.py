@@ -160,6 +160,12 @@ class Table:
         statement = f"DELETE FROM {self.name} WHERE stream_id = ? AND event_id = ? AND error IS NOT NULL"
         await self._execute(statement, row.stream_id, row.event_id)
 
+    async def is_parked(self, row: ParkedRow) -> bool | None:
+        """Return whether a row is still parked; None if it is gone."""
+        query = f"SELECT error FROM {self.name} WHERE stream_id = ? AND event_id = ?"
+        found = await self._execute(query, row.stream_id, row.event_id)
+        return any(error is not None for (error,) in found) if found else None
+
     async def assign(self, journal: str, former: str) -> None:
         """Record which journal the outbox feeds, unless it has another one than `former`."""
         await self._execute(f"UPDATE {self.name} SET tried_after = 0 WHERE tried_after > 0")  # of another journal

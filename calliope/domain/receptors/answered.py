@@ -40,12 +40,17 @@ class AnsweredCommands:
         self._left_open = set(left_open) if self._loaded else None
         return self._loaded
 
+    def include(self, command_ids: Collection[str]) -> None:
+        """Count further commands as answered by an earlier run."""
+        self._loaded.update(command_ids)
+
     def without_answered(self, commands: Sequence[ReceptorCommand]) -> list[ReceptorCommand]:
         """Return those commands of an event that no earlier run has delivered, and remember the others."""
-        for command in commands:
+        left = [command for command in commands if command.command_id not in self._loaded]
+        for command in commands if left else ():
             if command.command_id in self._loaded:
                 self.note(command)
-        return [command for command in commands if command.command_id not in self._loaded]
+        return left
 
     def note(self, command: ReceptorCommand) -> None:
         """Remember that a command was answered."""

@@ -97,7 +97,10 @@ async def decide(request: web.Request) -> web.Response:
     events = ParkedEvents(request.app[JOURNAL])
     for parked in await events.all():
         if (parked.follower, parked.position) == (asked.follower, asked.position):
-            await (events.skip(parked) if asked.skip else events.retry(parked))
+            try:
+                await (events.skip(parked) if asked.skip else events.retry(parked))
+            except ValueError as error:  # a worker is trying it again, or has just handled it
+                raise RefusedRequestError(409, str(error)) from None
             return answer({"parked": [_parked_as_json(each) for each in (await events.all())[:PARKED_MAX]]})
     raise RefusedRequestError(409, f"{asked.follower} has no parked event at position {asked.position}")
 

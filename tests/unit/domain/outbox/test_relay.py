@@ -116,6 +116,24 @@ async def test_a_refused_row_stays_and_holds_back_only_its_stream(folder_in_memo
             await relay.discard(each)
         await until(lambda: not shop.rows)
     assert await numbers(journal, "order-1") == [3]
+    for each in parked:
+        await relay.discard(each)  # a second call does nothing
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+async def test_a_row_that_was_retried_cannot_be_discarded(folder_in_memory, journal, is_moved):
+    shop = Shop(folder_in_memory / "shop.db")
+    shop.add("order-1", 1)
+    shop.execute("UPDATE calliope_outbox SET error = 'the stream is closed'")
+    relay = shop.relay(journal)
+    (row,) = await relay.parked()
+    await relay.retry(row)
+    if is_moved:
+        await relay.catch_up()
+    with pytest.raises(OutboxError, match="was retried, and is no longer parked; nothing was deleted"):
+        await relay.discard(row)
+    await relay.catch_up()
+    assert await numbers(journal, "order-1") == [1]
 
 
 @pytest.mark.slow

@@ -75,8 +75,8 @@ async def test_a_retry_that_fails_leaves_the_command_parked(journal: Journal) ->
 @pytest.mark.slow
 async def test_a_repeated_parking_or_rejection_is_recorded_once(journal: Journal) -> None:
     await order(journal, Ordered(1), Ordered(2))
-    for _ in range(2):
-        office = Office([OSError("unplugged"), Rejection("no such order")])
+    for failures in ([OSError("unplugged")], []):  # only a retry delivers the parked command again
+        office = Office([*failures, Rejection("no such order")])
         async with receptor(journal, deliver=office, attempts=1).running():
             await rest()
         await journal.snapshots.delete_snapshots(CHECKPOINT)

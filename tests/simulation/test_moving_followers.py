@@ -193,7 +193,7 @@ async def _nothing(*_) -> None:
         (reporting.Reporter, "report_at_last", _nothing, "repeated"),
         (reporting, "MARK_SECONDS", 60, "repeated"),
         (reporting.Reporter, "report_leaving", _nothing, "repeated"),
-        (Series, "answered", property(_all_listed), "lost"),
+        pytest.param(Series, "answered", property(_all_listed), "lost", marks=pytest.mark.release_check),
     ],
     ids=[
         "parked work is not listed",

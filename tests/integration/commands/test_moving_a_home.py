@@ -31,14 +31,16 @@ def commands_in(start: str, end: str) -> list[str]:
 class Sites:
     """Berlin, Lisbon and Oslo. Lisbon has mailed one sale, and another one is open."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, has_keys: bool) -> None:
+        self.has_keys = has_keys
         self.shell, self.mails = Shell(folder), []
         self.nodes, self.addresses, self.stacks = {}, {}, {}
 
     async def start(self, name: str, stack: AsyncExitStack) -> None:
         folder, own = self.shell.folder, await stack.enter_async_context(AsyncExitStack())
         peers = [node.address for node in self.nodes.values()]
-        node = Node.open(folder / f"first-{name}.db", replica_id=name, listen="127.0.0.1:0", peers=peers, secret=SECRET)
+        options = {"peers": peers, "secret": SECRET, "keys": folder / f"{name}-keys.db" if self.has_keys else None}
+        node = Node.open(folder / f"first-{name}.db", replica_id=name, listen="127.0.0.1:0", **options)
         self.nodes[name], self.stacks[name] = await own.enter_async_context(node), own
         access = access_of(str(folder / "token"), str(folder / "rights"), (), None)
         self.addresses[f"{name}:7400"] = await own.enter_async_context(serving(node, "127.0.0.1:0", access))
@@ -66,8 +68,8 @@ class Sites:
 
 
 @asynccontextmanager
-async def sites_in(folder: Path):
-    sites = Sites(folder)
+async def sites_in(folder: Path, *, has_keys: bool = False):
+    sites = Sites(folder, has_keys)
     for name, text in {"secret": SECRET, "token": TOKEN, "rights": f"write {WRITER}", "writer": WRITER}.items():
         sites.shell.write(name, text)
     async with AsyncExitStack() as stack:
@@ -82,12 +84,15 @@ async def sites_in(folder: Path):
 
 
 async def test_move_a_home(tmp_path):
-    async with sites_in(tmp_path) as sites:
-        held, homes, taken = [await sites.succeed(line) for line in commands_in("## Move a home", "## Replace a lost")]
+    async with sites_in(tmp_path, has_keys=True) as sites:
+        *lines, give_up = commands_in("## Move a home", "## Replace a lost")
+        await sites.mail(sites.nodes["lisbon"].journal, "oslo")  # the restart
+        held, homes, taken = [await sites.succeed(line) for line in lines]
         assert held == "all members hold what lisbon holds\n"
         assert homes.split()[:3] == ["projection:mails", "lisbon", "elsewhere"]
         assert taken == "projection:mails resumes at oslo when it runs there\n"
         assert await sites.mail(sites.nodes["oslo"].journal, "oslo") == ["mailed", "open"]
+        assert "no longer wait" in await sites.succeed(give_up.replace("lisbon.db", "first-lisbon.db"))
 
 
 async def test_replace_a_lost_home_at_another_site(tmp_path):

@@ -26,6 +26,7 @@ from calliope.domain import (
     JournalOffsets,
     Once,
     Outbox,
+    ParkedEvents,
     Process,
     ProcessManager,
     Projection,
@@ -468,6 +469,32 @@ takeover("partitions", partial(mails, partitions=4), BOTH_AGAIN)
 takeover("the run of a job", jobs, ["other 1", "thawed 1"], is_in_ci=True)
 takeover("a process of a process manager", processes, BOTH_AGAIN)
 takeover("the turn of a receptor", receptor, BOTH_AGAIN)
+
+
+async def retrying(place: Place) -> None:
+    def call(number: int) -> None:
+        if not place.effects():
+            place.note("failed")
+            raise ValueError("no such address")
+        if number == 1:
+            freeze()
+            raise ValueError("no such address")
+        place.note(f"thawed {number}")
+
+    async with Journal.open(place.url) as journal, (await mails(journal, call, attempts=1)).running():
+        await until((events := ParkedEvents(journal)).all)
+        await events.retry(*await events.all())
+        await until(lambda: "thawed 2" in place.effects())
+
+
+@row("an attempt at a parked event", "postgres", retrying)
+async def _(trial: Trial) -> None:
+    async with Journal.open(trial.url) as journal:
+        await sell(journal, 1, 2)
+        async with trial.frozen() as worker:
+            await (events := ParkedEvents(journal)).skip(*await events.all())
+            await worker.finish()
+        assert (trial.place.effects(), await events.all()) == (["failed", "thawed 2"], [])
 
 
 async def drain(place: Place) -> None:

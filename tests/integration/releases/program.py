@@ -24,7 +24,7 @@ from typing import Annotated, Any
 import calliope
 import crdts
 import replication
-from calliope.domain import AtLeastOnce, Change, Decider, JournalOffsets, Projection, Repository
+from calliope.domain import AtLeastOnce, Change, Decider, JournalOffsets, Projection, Receptor, Repository, Send
 from calliope.personal import Personal
 from replication import Node, Settings
 from replication.spaces import Hub, Reader
@@ -139,6 +139,28 @@ class NodeCommands:
             await mails.take_over(**take_over)
         await mails.catch_up()
         return guests
+
+    async def text_at_home(self, failing: str, count: int, *, resume: bool = False) -> list[str]:
+        """Return the next texts of a receptor with this node as its home. It parks those of the kind `failing`."""
+        sent: list[str] = []
+        logging.getLogger("calliope.domain.reacting.follower_log").disabled = True  # the driver fails at logged errors
+
+        async def deliver(to: str, text: Reserved, *, command_id: str) -> None:
+            if text.seat == failing:
+                raise ValueError("no such number")
+            sent.append(f"{text.seat} {text.guest}")
+
+        def react(record: Any) -> list[Send]:
+            return [Send(Reserved(kind, record.data.guest), to="phone") for kind in ("receipt", "bill")]
+
+        options: Any = {"events": Reserved, "commands": Reserved, "attempts": 1, "home": self._node.replica_id}
+        texts = Receptor(self._node.journal, "texts", react, deliver=deliver, **options)
+        if resume:
+            await texts.take_over(resume=True)
+        async with texts.running():
+            while len(sent) < count or (failing and not await texts.parked()):  # noqa: ASYNC110 - the driver has a limit
+                await asyncio.sleep(0.01)
+        return sent
 
     async def guests(self) -> list[str]:
         """Return the guests of all reservations in the journal."""

@@ -4,7 +4,9 @@ import pytest
 
 from tests.integration.releases.driver import CommandError
 
-pytestmark = [pytest.mark.slow, pytest.mark.releases("0.13.0")]
+pytestmark = pytest.mark.slow
+
+without_marks = pytest.mark.releases("0.13.0")
 
 
 def reserve(node, seat: str, guest: str) -> None:
@@ -12,6 +14,18 @@ def reserve(node, seat: str, guest: str) -> None:
     node.do("wait_until_held", "all")
 
 
+def test_a_parked_command_moves_between_the_releases_and_back(releases, site):
+    berlin = site.node("berlin").start(releases[0])
+    lisbon = site.node("lisbon", peers=[berlin]).start(releases[1])
+    reserve(lisbon, "1", "ada")
+    assert berlin.do("text_at_home", "bill", 1) == ["receipt ada"]
+    reserve(berlin, "2", "grace")
+    assert lisbon.do("text_at_home", "", 3, resume=True) == ["bill ada", "receipt grace", "bill grace"]
+    reserve(lisbon, "3", "edsger")
+    assert berlin.do("text_at_home", "", 2, resume=True) == ["receipt edsger", "bill edsger"]
+
+
+@without_marks
 def test_an_old_site_reads_past_the_marks_and_brings_them_back_to_a_new_disk(old, new, site, tmp_path):
     lisbon = site.node("lisbon").start(old)
     berlin = site.node("berlin", peers=[lisbon]).start(new)
@@ -27,6 +41,7 @@ def test_an_old_site_reads_past_the_marks_and_brings_them_back_to_a_new_disk(old
         lisbon.do("mail_at_home")
 
 
+@without_marks
 def test_nothing_resumes_after_an_old_home_until_that_is_upgraded(old, new, site):
     lisbon = site.node("lisbon").start(old)
     berlin = site.node("berlin", peers=[lisbon]).start(new)

@@ -1,12 +1,17 @@
 """A follower that starts away from its home reports what its killed run has done, and never another site's work."""
 
+from dataclasses import dataclass
+from typing import Annotated
+
 import anyio
 import pytest
 
-from calliope.domain import AtLeastOnce, HomeError, Projection
+from calliope.domain import AtLeastOnce, HomeError, JournalOffsets, Projection
 from calliope.domain.reacting.moves.claims import Claims
 from calliope.domain.reacting.moves.reporting import Reporter
 from calliope.domain.reacting.moves.taking_over import take_over
+from calliope.inspection import give_up_view, unfinished_views
+from calliope.personal import Personal
 from tests.unit.replication.homes.box_office import Sold, projection, receptor, run_a_while, sell, settle
 from tests.unit.replication.nodes.operation.clusters import in_virtual_time
 
@@ -138,3 +143,31 @@ async def test_with_on_forgotten_a_run_refuses_to_resume_until_it_has_passed_the
         await take_over(claims, resume=False)
     await erasing.catch_up()
     assert mails == ["sale"] * (1 if has_caught_up else 2)
+
+
+@dataclass
+class Joined:
+    person: str
+    phone: Annotated[str | None, Personal("person")]
+
+
+@in_virtual_time
+async def test_erasures_wait_for_the_target_at_the_old_home_until_it_is_given_up(cluster):
+    def index(node) -> Projection:
+        target = AtLeastOnce({}, JournalOffsets(node.journal))
+        phones = Projection("phones", node.journal, target, home=node.replica_id)
+        phones.on(Joined)(lambda record, rows: None)
+        phones.on_forgotten(lambda person, rows: None)
+        return phones
+
+    berlin, lisbon = await cluster.form(["berlin", "lisbon"], keys=True)
+    stream = berlin.journal.replicated_event_stream("club", Joined, replica_id="berlin", follows="journal")
+    await stream.persist(Joined("ada", "+1"))
+    await run_a_while(index(berlin))
+    await (moved := index(lisbon)).take_over(resume=False)
+    async with moved.running():
+        await lisbon.journal.forget("ada")
+        await settle()
+    assert [each.name for each in await unfinished_views(berlin.journal)] == ["phones"]
+    await give_up_view(berlin.journal, "phones")
+    assert [await unfinished_views(node.journal) for node in (berlin, lisbon)] == [[], []]

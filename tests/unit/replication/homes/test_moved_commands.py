@@ -45,7 +45,7 @@ def sending(node, sent: list[str], commands, failing=(), classes=Mail | Bill, **
         sent.append(command.subject)
 
     options = {"events": Sold, "commands": classes, "attempts": 1, "home": node.replica_id} | options
-    react = commands if callable(commands) else lambda _: commands
+    react = commands if callable(commands) else lambda record: [] if record.stream_id == "hall-later" else commands
     return Receptor(node.journal, "mails", react, deliver=deliver, **options)
 
 
@@ -113,6 +113,7 @@ async def test_an_event_is_parked_until_the_code_returns_its_parked_command_agai
     await resume(changed := sending(lisbon, sent := [], **changes))
     (parked,) = await (events := ParkedEvents(lisbon.journal)).all()
     assert (parked.stream_id, "no longer returns in its place" in parked.error) == ("sale", True)
+    await sell(lisbon, "hall-later")  # the receptor passes the note, which the retries still need
     await events.retry(parked)
     await run_a_while(changed)
     assert (sent, [each.is_retried for each in await events.all()]) == ([], [False])

@@ -7,10 +7,12 @@ import pytest
 from calliope import Journal
 from calliope.domain import HomeError
 from replication import Node
+from tests.data.stored.write_checksums import SAMPLE as CHECKSUMS
 from tests.data.stored.write_homes import SAMPLE
 from tests.data.stored.write_marks import SAMPLE as MARKS
 from tests.helpers.waiting import until
 from tests.unit.replication.homes.box_office import Sold, halls, projection, receptor, texts
+from tests.unit.replication.homes.newsletters import check_the_rest, newsletter
 
 
 @pytest.mark.anyio
@@ -44,3 +46,14 @@ async def test_the_stored_marks_keep_their_meaning(tmp_path):
         async with receptor(lisbon.journal, late := [], home="lisbon", after="now").running():
             await until(lambda: "open" in late)
         assert late == ["open"]  # the other sales were made before its stored start
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+async def test_the_stored_checksums_and_answers_keep_their_meaning(tmp_path):
+    (path := tmp_path / "lisbon.db").write_bytes(gzip.decompress(CHECKSUMS.read_bytes()))
+    async with Node.open(path, replica_id="lisbon") as lisbon:
+        await lisbon.remove("berlin")
+        await check_the_rest(lisbon.journal, "lisbon", "letters")  # from its stored note
+        await newsletter(lisbon.journal, "lisbon", print).take_over(resume=True)
+        await check_the_rest(lisbon.journal, "lisbon")

@@ -140,7 +140,7 @@ class NodeCommands:
         await mails.catch_up()
         return guests
 
-    async def text_at_home(self, failing: str, count: int, *, resume: bool = False) -> list[str]:
+    async def text_at_home(self, failing: str, *, resume: bool = False) -> list[str]:
         """Return the next texts of a receptor with this node as its home. It parks those of the kind `failing`."""
         sent: list[str] = []
         logging.getLogger("calliope.domain.reacting.follower_log").disabled = True  # the driver fails at logged errors
@@ -157,8 +157,15 @@ class NodeCommands:
         texts = Receptor(self._node.journal, "texts", react, deliver=deliver, **options)
         if resume:
             await texts.take_over(resume=True)
+        last = max([each.position async for each in self._node.journal.records(types=Reserved, event_type=Reserved)])
+        load_checkpoint = sys.modules["calliope.domain.reacting.following"].load_checkpoint  # not in early releases
+
+        async def is_saved() -> bool:  # 0.14.0 can save an outdated checkpoint if it stops as an event is finished
+            saved = await load_checkpoint(self._node.journal, "calliope:receptor:texts")
+            return saved is not None and saved.position >= last and not saved.open_ids
+
         async with texts.running():
-            while len(sent) < count or (failing and not await texts.parked()):  # noqa: ASYNC110 - the driver has a limit
+            while not await is_saved():  # noqa: ASYNC110 - the driver has a limit
                 await asyncio.sleep(0.01)
         return sent
 

@@ -7,6 +7,7 @@ import pytest
 
 from calliope import event
 from calliope.domain import ParkedEvents, Receptor, Send
+from calliope.domain.reacting import following
 from calliope.domain.reacting.moves import reporting
 from calliope.domain.reacting.moves.claims import Claims
 from calliope.domain.reacting.moves.finished import load_finished
@@ -152,3 +153,19 @@ async def test_events_that_share_their_id_with_the_cause_of_a_parked_command_are
     await run_for(10, sending(berlin, sent := [], react, failing=["hall-2"], prefix="hall"))
     await resume(sending(lisbon, sent, react, prefix="hall"))
     assert (sent, await ParkedEvents(lisbon.journal).all()) == (["hall-1", "hall-2"], [])
+
+
+@in_virtual_time
+async def test_a_slow_save_at_the_stop_does_not_open_a_finished_event_again(cluster, monkeypatch):
+    save = following.save_checkpoint
+
+    async def slowly(journal, name, checkpoint) -> None:
+        await anyio.sleep(2 * len(checkpoint.open_ids))  # as if a key store were slow
+        await save(journal, name, checkpoint)
+
+    monkeypatch.setattr(following, "save_checkpoint", slowly)
+    berlin, lisbon = await cluster.form(["berlin", "lisbon"])
+    await sell(berlin, "sale")
+    await run_for(0.5, sending(berlin, sent := [], [RECEIPT]))
+    await resume(sending(lisbon, sent, [RECEIPT]))
+    assert sent == ["receipt"]

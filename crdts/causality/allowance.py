@@ -6,9 +6,9 @@ the work early where that must fail.
 """
 
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextvars import ContextVar
-from itertools import islice
+from itertools import batched, islice
 from typing import Any, NamedTuple, NoReturn, TypeVar
 
 import msgspec
@@ -23,6 +23,12 @@ VALUE_BYTES_MAX = 64 * 1024 * 1024
 """The largest list, tuple, dictionary or dataclass in a CRDT, encoded."""
 
 USE_A_FILE = "keep a photo or a document in a File of a record, from node.files.add"
+
+WRITERS_BYTES_MAX = 750_000
+"""How many bytes of writers one operation on a node names. A payload there has at most 768 KiB."""
+
+_NUMBERS_BYTES = 64
+"""Enough for a writer's counter and two totals, with the headers of MessagePack."""
 
 _SMALL_BYTES = 512
 """For smaller values, the limit on the number of operations is enough."""
@@ -81,6 +87,12 @@ allowance = _current.get
 _measure_into = msgspec.msgpack.Encoder(
     enc_hook=lambda part: part.data if type(part) is EncodedValue else None
 ).encode_into
+
+
+def writers_in_pieces(writers: Collection[str], *, times: int = 1) -> list[tuple[str, ...]]:
+    """Split writers so that one operation on a node can name each piece so many times. There is at least one piece."""
+    longest = max((len(writer.encode()) for writer in writers), default=0)
+    return [*batched(writers, WRITERS_BYTES_MAX // (times * (longest + _NUMBERS_BYTES)), strict=False)] or [()]
 
 
 def check_size(value: Any, *, is_stored: bool = True) -> None:

@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from typing import Any, ClassVar, NamedTuple, Self
 
-from crdts.causality.allowance import UNLIMITED, allowance
-from crdts.causality.clock import Dormant, Renumbering, Session
+from crdts.causality.allowance import UNLIMITED
+from crdts.causality.clock import Dormant, Session, is_on_node
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import Decoder, Encoder, Join, Seen, Stable
 from crdts.causality.wire import encode
@@ -110,13 +110,12 @@ class Json(Crdt, type_name="crdts.Json"):  # no class has this name, so applicat
         self, was: Any, new: Any, text_keys: Collection[str] = (), atomic: AtomicRule = NOTHING_ATOMIC
     ) -> Operation | None:
         """Write the differences between two plain values."""
-        is_from_get = isinstance(getattr(self._clock, "listener", None), Renumbering)
-        is_on_node = is_from_get or allowance() is not UNLIMITED
-        plan = Plan(self._view(), self, text_keys, SET_BYTES_MAX if is_on_node else None, atomic)
+        is_limited = is_on_node(self._clock)
+        plan = Plan(self._view(), self, text_keys, SET_BYTES_MAX if is_limited else None, atomic)
         if not UNLIMITED.call(partial(plan.add, was), new):
             return None
         stored = codec.packed(plan.changes)
-        if is_on_node and not self._fits(plan, SET_BYTES_MAX - len(encode(stored))):
+        if is_limited and not self._fits(plan, SET_BYTES_MAX - len(encode(stored))):
             raise too_large(SET_BYTES_MAX)
 
         def change(draft: Draft) -> None:

@@ -48,7 +48,7 @@ class LogStretches:
 
     Args:
         through: a position of the log.
-        vector: covers all entries up to that position. Nothing more precise is known of them.
+        vector: covers the entries up to that position. It may lack the logs that the floor covers in full.
 
     Attributes:
         is_recalled: whether the stretches of earlier runs were added.

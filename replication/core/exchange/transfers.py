@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from crdts import VersionVector
+from crdts.causality.large_vector import total_of
 from replication.core.holdings import Holdings
 from replication.core.links.link import Link
 from replication.core.links.meter import Meter
@@ -122,7 +123,7 @@ class Transfers:
             offered = offered.merge(link.holdings.vector)
         for replica_id in filter(members.is_alive, members):  # a peer may still be catching up itself
             offered = offered.merge(members.get(replica_id).vector)
-        held, left = sum(ours.values()), _lacking(ours, offered)
+        held, left = total_of(ours), _lacking(ours, offered)
         are_known = [link.holdings.is_known for link in links]
         is_slow = any(link.delivery.incoming.is_slow for link in links)
         if (snapshot := self._snapshot.progress) is not None:

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from calliope.errors import CorruptRecordError
+from calliope.stores.replica.log_state import LogState
 from calliope.stores.replica_store import LogPage
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
@@ -53,3 +54,13 @@ def _check_first(page: list[LogEntry], position: int, damaged: LogEntry) -> None
         raise CorruptRecordError(
             None, f"entry {damaged.number} of log {damaged.log_id!r}, at log position {position}, is damaged"
         )
+
+
+def logs_of_page(known: LogState, have: VersionVector, after: int) -> tuple[list[str], int]:
+    """Return which logs a page can contain: the listed ones, and those with entries after the returned position.
+
+    A SQL store reads only these, and not all ended logs. `known` is a state that the log has reached.
+    """
+    if known.position - after < len(known.vector) - len(have):  # fewer entries follow than `have` lacks logs
+        return [], min(after, known.position)
+    return [*known.vector.beyond(have)], known.position

@@ -6,6 +6,7 @@ Start reading at `hub.py`.
     HTTP   ──► `routes` (token) ─────────────────────────────────────────► the HTTP API of that node
     `registry`: spaces, devices, secrets     `open_spaces`, `space`: open and close nodes     `due`: when to wake one
     `sleep`, `triage`: idle devices need no open space, not even after a restart
+    `sightings`, `short_vectors`: when each device was seen, and what it held
     `restores`: what devices may bring back after a restore     `backups`: backups, restores and moves
 """
 

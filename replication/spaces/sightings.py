@@ -4,7 +4,6 @@ The hub collects this in memory, and stores all changes in one commit, so no con
 with the hub's own id says what the space holds. The rows can lag, so they serve only reports and the order of a queue.
 """
 
-import json
 import logging
 import sqlite3
 import time
@@ -16,9 +15,9 @@ from datetime import UTC, datetime
 import anyio
 
 from calliope.errors import StorageError
-from calliope.stores.versioned import replica_of
 from crdts import VersionVector
 from replication.spaces.nodes import HUB_ID
+from replication.spaces.short_vectors import SHORT_FROM, behind_and_ahead, complete_space, stored_form
 from replication.spaces.tables import Device, Tables
 
 STORE_SECONDS = 1.0
@@ -114,8 +113,10 @@ class Sightings:
                     self._spaces[space_id] = held, vector
                     self.note(space_id, HUB_ID, vector)
             noted, must_reset = dict(self._unstored), self._must_reset
+            spaces = {id_: self._vector_of(id_) for (id_, _), (_, has) in noted.items() if has is not None}
+            large = {id_: vector for id_, vector in spaces.items() if vector is not None and len(vector) >= SHORT_FROM}
             rows = [
-                (name, at, (id_, name) in self._connections, None if has is None else json.dumps(has.to_dict()), id_)
+                (name, at, (id_, name) in self._connections, stored_form(name, has, large.get(id_)), id_)
                 for (id_, name), (at, has) in noted.items()
             ]
 
@@ -123,6 +124,8 @@ class Sightings:
                 if must_reset:
                     connection.execute("UPDATE sightings SET is_connected = 0 WHERE is_connected")
                 connection.executemany(_STORE, rows)
+                for space_id, vector in large.items():
+                    complete_space(connection, space_id, vector)
 
             try:
                 if rows or must_reset:
@@ -134,6 +137,12 @@ class Sightings:
             else:
                 self._must_reset = self._is_failing = False
                 self._unstored = {key: each for key, each in self._unstored.items() if each is not noted.get(key)}
+
+    def _vector_of(self, space_id: str) -> VersionVector | None:
+        """Return what a space holds, if it is open or has just closed."""
+        if space_id in self._spaces:
+            return self._spaces[space_id][1]
+        return self._unstored.get((space_id, HUB_ID), (0.0, None))[1]
 
 
 def devices_of(connection: sqlite3.Connection, space_id: str, *, has_hub: bool) -> list[Device]:
@@ -147,10 +156,6 @@ def devices_of(connection: sqlite3.Connection, space_id: str, *, has_hub: bool) 
         query, (has_hub, HUB_ID, space_id)
     ):
         seen = None if at is None else datetime.fromtimestamp(time.time() if is_connected else at, UTC)
-        is_behind = is_ahead = None
-        if held is not None and of_hub is not None:
-            ours, theirs = VersionVector(json.loads(of_hub)), VersionVector(json.loads(held))
-            is_behind = any(replica_of(log) != name for log in ours.beyond(theirs))  # it need not confirm its own
-            is_ahead = not ours.descends(theirs)
+        is_behind, is_ahead = (None, None) if held is None or of_hub is None else behind_and_ahead(name, held, of_hub)
         devices.append(Device(name, bool(is_reader), state, seen, bool(is_connected), is_behind, is_ahead))
     return devices

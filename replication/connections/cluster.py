@@ -14,6 +14,7 @@ from calliope.limits import checked_text
 from calliope.stores.replica.log_state import is_node_log
 from calliope.stores.replica_store import ReplicaStore
 from calliope.stores.versioned import replica_of
+from replication.core.based_facts import names_of
 from replication.core.links.peer_reports import CONFIRMED
 from replication.core.members.inherited import INHERITED, renamed
 from replication.core.members.witnesses import WITNESSES
@@ -28,7 +29,7 @@ CLUSTER = "cluster"
 LAST_SYNCED = "last_synced"
 """The name of the fact with the time of the last sync: microseconds since 1970 UTC, in decimal digits."""
 
-_OF_THE_OLD_CLUSTER = (HELD, CONFIRMED, LAST_SYNCED, "members", "fences", WITNESSES, LISTED)
+_OF_THE_OLD_CLUSTER = (*names_of(HELD), *names_of(CONFIRMED), LAST_SYNCED, "members", "fences", WITNESSES, LISTED)
 """Facts that a move deletes. Quorums would wait for the old members, and a fence would remove a namesake."""
 
 _log = logging.getLogger("calliope.replication")

@@ -1,24 +1,33 @@
 """`PeerReports`: what connected members say of themselves, for the shell to read."""
 
 from collections.abc import Mapping
-from functools import reduce
 from typing import NamedTuple
 
 import msgspec
 
 from crdts import VersionVector
+from crdts.causality.large_vector import difference, meet_all, with_difference
+from crdts.causality.version_vector import NOTHING_SEEN
+from replication.core.based_facts import BasedFact
 from replication.core.holdings import Holdings
 from replication.core.links.link import Link
 from replication.core.links.neighbours import Neighbours
 from replication.core.members.members import Members
 
 CONFIRMED = "confirmed"
-"""The name of the fact that stores reports: a msgpack map {replica id: {log id: number}}."""
+"""The name of the `BasedFact` that stores reports. Its content is a msgpack map {replica id: {log id: number}}."""
 
 
-def confirmed_in(facts: Mapping[str, bytes]) -> dict[str, dict[str, int]]:
-    """Return the reports that a journal remembers."""
-    return msgspec.msgpack.decode(facts[CONFIRMED], type=dict[str, dict[str, int]]) if CONFIRMED in facts else {}
+def confirmed_in(facts: Mapping[str, bytes], ours: VersionVector = NOTHING_SEEN) -> dict[str, VersionVector]:
+    """Return the reports that a journal remembers. They share their memory with the journal's vector."""
+    fact = BasedFact(CONFIRMED, facts, ours)
+    reports = msgspec.msgpack.decode(fact.content or b"\x80", type=dict[str, dict[str, int]])
+    return {peer: with_difference(fact.base, numbers) for peer, numbers in reports.items()}
+
+
+def encode_confirmed(reports: Mapping[str, VersionVector], base: VersionVector) -> bytes:
+    """Return the content of that fact."""
+    return msgspec.msgpack.encode({peer: difference(held, base) for peer, held in reports.items()})
 
 
 class PeerReport(NamedTuple):
@@ -72,7 +81,7 @@ class PeerReports:
     def held_by_all(self) -> VersionVector:
         """Return the entries that this journal and every connected member hold."""
         vectors = {link.holdings.vector for link in self._neighbours.links if not link.is_guest}
-        return reduce(VersionVector.meet, vectors, self._holdings.vector)
+        return meet_all([self._holdings.vector, *vectors])
 
     def _held(self, link: Link) -> VersionVector:
         # Each vector alone may say too much, so take their minimum. The link's vector also grows with the peer's

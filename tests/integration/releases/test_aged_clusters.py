@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from calliope import Journal
-from crdts import GCounter, ORSet, VersionVector
+from crdts import GCounter, ORSet
 from crdts.causality.version_vector import LARGE
 from replication import Node, Settings
 from replication.keys.states.short_contexts import DEPARTED_MIN
+from tests.helpers import ended_logs
 from tests.integration.releases.driver import CLUSTER, PATIENCE_SECONDS, Replica
 from tests.integration.releases.ledger import Ledger
 
@@ -21,12 +21,7 @@ PODS = [f"pod-{number:02}" for number in range(2 * DEPARTED_MIN + 2)]
 
 def old_journal(folder: Path) -> str:
     """Return a journal with enough ended logs for differences and large vectors. As many real pods take too long."""
-
-    async def fill() -> None:
-        async with Journal.open(folder / "old.db") as journal:
-            await journal.store.install_snapshot(VersionVector({f"gone~{number:08x}": 3 for number in range(LARGE)}))
-
-    asyncio.run(fill())
+    asyncio.run(ended_logs.age(ended_logs.ended(LARGE), folder / "old.db"))
     return str(folder / "old.db")
 
 
@@ -92,3 +87,36 @@ def test_a_hub_of_either_release_serves_an_aged_space(releases, old, new, site, 
     ledger.delete(till, "hits")
     ledger.delete(van, "visitors")
     ledger.settle(hub, till, van)
+
+
+def test_an_old_node_gets_only_the_changes_of_thousands_of_logs(old, new, site, ledger, tmp_path):
+    paths = [tmp_path / f"{name}-aged.db" for name in "abc"]
+    asyncio.run(ended_logs.age(ended_logs.ended(3_000), *paths))
+    berlin = site.node("berlin", url=str(paths[0])).start(new)
+    oslo = site.node("oslo", peers=[berlin], url=str(paths[1]), listen=None).start(new)
+    lisbon = site.node("lisbon", peers=[berlin], url=str(paths[2]), listen=None).start(old)
+    ledger.write(berlin, oslo, lisbon)
+    ledger.settle(berlin, oslo, lisbon)
+    before = berlin.do("sent_bytes") + lisbon.do("sent_bytes")
+    for item in range(10):
+        ledger.add(oslo, "cart", str(item), replicas=3)
+    assert berlin.do("sent_bytes") + lisbon.do("sent_bytes") - before < 3_000 * len("gone~00000000")
+    for release in (old, new):
+        oslo.restart(release)
+        ledger.write(oslo)
+        ledger.settle(berlin, oslo, lisbon)
+
+
+def test_a_hub_with_thousands_of_logs_changes_its_release_beside_devices_of_both(old, new, site, ledger, tmp_path):
+    asyncio.run(ended_logs.age(ended_logs.ended(3_000), tmp_path / "aged.db"))
+    hub = site.hub().start(old)
+    hub.do("add_space")
+    secret = hub.do("add_device", "van")
+    van = site.node("van", peers=[hub], url=str(tmp_path / "aged.db"), listen=None, secret=secret).start(new)
+    till = site.device("till", hub).start(old)
+    for release in (new, old, new):
+        ledger.write(van, till)
+        ledger.settle(hub, van, till)
+        hub.restart(release)
+        assert hub.do("devices").keys() == {"van", "till"}
+    ledger.settle(hub, van, till)

@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from replication import WriteRefusedError
+from tests.helpers.ended_logs import at_any_age as at_any_age
 from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import add, admitted, device, hub_in
 

@@ -13,6 +13,7 @@ from crdts import LWWMap, VersionVector
 from replication import wire
 from replication.core.messages import Entries
 from replication.spaces import Registry, SpaceError, back_up_hub, restore_space, restores
+from tests.helpers.ended_logs import at_any_age as at_any_age
 from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE, add, device, items, items_at, told
 from tests.integration.spaces.sites import WRITERS, Site

@@ -15,6 +15,7 @@ from replication.core.forks.checksums import Checksums
 from replication.core.settings import Settings
 from replication.http_api.server import Tokens, serving
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.ended_logs import at_any_age as at_any_age
 from tests.helpers.waiting import until
 from tests.unit.replication.nodes.restoring import Noted
 

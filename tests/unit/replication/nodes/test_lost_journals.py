@@ -9,6 +9,7 @@ from calliope import Journal, StorageError, UntypedEvent
 from crdts import GCounter
 from replication import Node, QuorumTimeoutError
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.ended_logs import at_any_age as at_any_age
 from tests.unit.replication.http_api.http_nodes import api_of, node_of
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]

@@ -11,6 +11,7 @@ from calliope.stores.replica import memory_marks
 from crdts import PNCounter
 from replication import Node
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.ended_logs import at_any_age as at_any_age
 from tests.helpers.marks import lose_all_marks, reboot
 from tests.helpers.other_program import other_program
 from tests.unit.replication.nodes.restoring import Noted, copied, walk_on

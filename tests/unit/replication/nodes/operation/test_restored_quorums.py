@@ -10,6 +10,7 @@ from calliope.copying import back_up, restore
 from crdts import ORSet
 from replication import Node, QuorumTimeoutError
 from replication.transports.memory import MemoryNetwork
+from tests.helpers.ended_logs import at_any_age as at_any_age
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.event_loops("asyncio")]
 

@@ -12,7 +12,7 @@ from calliope.stores.replica_store import StoredState
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite import writer as sqlite_writer
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
-from calliope.stores.sqlite.log_reader import SqliteLogReader
+from calliope.stores.sqlite.log_reader import SqliteLogReader, log_state
 from calliope.stores.versioned import log_entry
 from calliope.testing.everything import everything
 from calliope.testing.log_entries import NOTHING, entries_of, events, operations, whole_log
@@ -153,13 +153,14 @@ async def test_two_processes_share_the_numbering_of_one_writer(tmp_path: Path, a
         await second.aclose()
 
 
-async def test_a_page_of_the_log_reads_the_list_of_all_logs_once(tmp_path: Path, anyio_backend: str):
+async def test_a_page_of_the_log_does_not_read_the_list_of_all_logs(tmp_path: Path, anyio_backend: str):
     store = await SqliteStore.open(tmp_path / "journal.db")
     await store.receive([*entries_of("paris~1", 1, 2), *entries_of("rome~1", 1)])
     await store.aclose()
     statements = []
     with closing(apsw.Connection(str(tmp_path / "journal.db"), vfs=VFS_NAME)) as connection:
+        known = log_state(connection)
         connection.exec_trace = lambda _cursor, sql, _values: statements.append(sql) or True
-        page = SqliteLogReader(connection).page(VersionVector({"paris~1": 1}), 0, 10**6)
+        page = SqliteLogReader(connection).page(VersionVector({"paris~1": 1}), 0, 10**6, known)
     assert [(entry.log_id, entry.number) for entry in page.entries] == [("paris~1", 2), ("rome~1", 1)]
-    assert sum(sql.endswith("FROM replica_log") for sql in statements) == 1
+    assert not any(sql.endswith("FROM replica_log") for sql in statements)

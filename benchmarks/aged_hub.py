@@ -1,8 +1,8 @@
 """What a hub and its devices cost after many reboots: `python -m benchmarks.aged_hub`.
 
 It compares a new space with one that has 130,000 ended logs, which 300 devices begin in 14 months without mark files.
-The hub and one device run in this process, on SQLite and over WebSockets. Times are CPU time of both together, unless
-a row names one. Bytes are those of the device's messages, in both directions.
+The hub and one device run in this process, on SQLite and over WebSockets. Times are CPU time of both together; a start
+is timed alone. Bytes are those of the device's messages, in both directions.
 """
 
 import argparse
@@ -16,6 +16,8 @@ from pathlib import Path
 import anyio
 
 from benchmarks.helpers.aged_space import PATIENCE_SECONDS, SPACE, AgedSpace, sell
+from replication.core import based_facts
+from replication.core.fingerprints import fingerprint
 from replication.spaces import Hub
 
 SPACE_START = "the start of the space, ms"
@@ -59,6 +61,8 @@ async def measure(folder: Path, device_count: int, log_count: int, seconds: int)
     async with aged.serving() as hub, hub.space(SPACE):
         for name in aged.real:  # so the next starts find the facts that real visits leave
             await visit_kilobytes(aged, hub, name)
+    for cache in (fingerprint, based_facts._unpacked):  # a new process has no vector of an earlier start
+        cache.cache_clear()
     async with aged.serving() as hub, AsyncExitStack() as stack:
         with timed(figures, SPACE_START):
             space = await stack.enter_async_context(hub.space(SPACE))

@@ -9,6 +9,7 @@ from math import inf
 
 from calliope.domain.jobs.due import next_job, next_timer
 from calliope.domain.processes.open_work import next_process
+from calliope.domain.workflows.operating import next_workflow
 from calliope.journal import Journal
 from crdts import LWWMap
 from replication.keys.expiring import GRACE_SECONDS
@@ -40,5 +41,5 @@ async def next_expiry(node: SpaceNode) -> float:
 
 
 async def next_work(journal: Journal) -> float:
-    """Return when the next timer, job or process is due, in seconds since 1970; 0: now; infinity: never."""
-    return min(await next_timer(journal), await next_job(journal), await next_process(journal))
+    """Return when the next timer, job, process or workflow is due, in seconds since 1970; 0: now; infinity: never."""
+    return min([await next_of(journal) for next_of in (next_timer, next_job, next_process, next_workflow)])

@@ -1,4 +1,4 @@
-"""Remove what timers, jobs, processes and receptors no longer need. This needs only the journal, not their code."""
+"""Remove what timers, jobs, processes, receptors and workflows no longer need. This needs none of their code."""
 
 from datetime import timedelta
 from typing import Any
@@ -13,6 +13,8 @@ from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.own_streams import name_and_key, reserved_name
 from calliope.domain.receptors.commands import still_parked
 from calliope.domain.receptors.events import ReceptorEvent
+from calliope.domain.workflows.events import WorkerEvent
+from calliope.domain.workflows.storage.reading import prefix_of, read_summary
 from calliope.journal import Journal
 from calliope.retention.choosing import Cut, before_snapshots, time_before
 from calliope.retention.remover import Removed, Remover
@@ -30,6 +32,7 @@ async def remove_finished(journal: Journal, age: timedelta) -> Removed:
         ("job", cuts.job),
         ("process", cuts.process),
         ("receptor", cuts.receptor),
+        ("workflow", cuts.workflow),
     ):
         remover = Remover(journal.store, journal.reader, now)
         removed += await remover.sweep(f"calliope:{kind}:", cut_of, cuts.is_old)
@@ -128,6 +131,18 @@ class _Cuts:
         log = FollowerLog(self._journal, "receptor", name_and_key(stream.stream_id)[0])
         parked = await still_parked(own_stream(self._journal, stream.stream_id, ReceptorEvent), log)
         return Cut(stream.stream_id, min([stream.sequence_number, *[record.sequence_number for record in parked]]) - 1)
+
+    async def workflow(self, stream: StreamSummary) -> Cut | None:
+        """A workflow needs all events until it has ended. A child stays while its parent could start it again."""
+        whole = await self._whole(stream)
+        summary = whole and await read_summary(self._journal, stream.stream_id, WorkerEvent)
+        if summary is None or summary.end is None:
+            return None
+        if summary.start.parent is not None:
+            parent_id = prefix_of(name_and_key(stream.stream_id)[0]) + summary.start.parent
+            if (parent := await self._journal.store.stream(parent_id)) and not await self.workflow(parent):
+                return None
+        return whole
 
     async def _whole(self, stream: StreamSummary) -> Cut | None:
         last = await last_record(self._journal.store, stream.stream_id)

@@ -13,6 +13,7 @@ from replication.commands.repair.findings import Finding, event_content, time_in
 _KINDS = {
     "calliope:job": "job",
     "calliope:timer": "timer",
+    "calliope:workflow:": "workflow",
     "calliope:forgotten": "erasures",
     "calliope:": "library stream",
     "": "plain stream",

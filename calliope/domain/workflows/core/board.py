@@ -1,0 +1,89 @@
+"""`Board`: what one worker knows of all open workflows of a name, and when it should load each of them.
+
+It is only a hint. A worker that loads a workflow reads its stream, and the expected version decides.
+
+Invariant: memory depends on the number of open workflows, and not on their values or on the ended ones.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from calliope.domain.workflows.core.history import Summary
+from calliope.domain.workflows.events import Change, Started
+
+
+class Board:
+    """The open workflows.
+
+    Args:
+        worker: the id of this worker.
+        can_run: tells whether it has the function and the keys of a workflow.
+
+    Attributes:
+        open: their summaries, by id.
+        owned: the ids of the workflows of each other worker.
+        lost: those of these workers that show no life.
+        failed: the workflows that this worker's code or keys cannot continue.
+        erased: the workflows whose person was forgotten.
+    """
+
+    def __init__(self, worker: str, can_run: Callable[[Summary], bool]) -> None:
+        self.open: dict[str, Summary] = {}
+        self.owned: dict[str, set[str]] = {}
+        self.lost: set[str] = set()
+        self.failed: set[str] = set()
+        self.erased: set[str] = set()
+        self._worker, self._can_run = worker, can_run
+
+    def put(self, workflow_id: str, summary: Summary | None) -> None:
+        """Replace what is known of a workflow. None: it does not exist."""
+        if (known := self.open.pop(workflow_id, None)) is not None:
+            self._disown(workflow_id, known.owner)
+        if summary is None or summary.end is not None:
+            self.failed.discard(workflow_id)
+            self.erased.discard(workflow_id)
+            return
+        if summary.start.data:
+            summary.start = replace(summary.start, data=b"")
+        self.open[workflow_id] = summary
+        if summary.owner is not None and summary.owner != self._worker:
+            self.owned.setdefault(summary.owner, set()).add(workflow_id)
+
+    def note(self, workflow_id: str, change: Change, number: int, *, is_replicated: bool = False) -> bool:
+        """Apply a change with its sequence number. Return False if the workflow is unknown."""
+        if isinstance(change, Started) and number == 1:
+            self.put(workflow_id, Summary(change, is_replicated=is_replicated))
+        elif (summary := self.open.get(workflow_id)) is None:
+            return False
+        elif number > summary.version:  # else the summary was read later than this change
+            self._disown(workflow_id, summary.owner)
+            summary.apply(change)
+            summary.version = number
+            self.put(workflow_id, summary)
+        return True
+
+    def due(self, workflow_id: str) -> int | None:
+        """Return when this worker should load a workflow; 0: now; None: not until something changes."""
+        if (summary := self.open.get(workflow_id)) is None or not self._can_run(summary):
+            return None
+        if summary.owner is not None:
+            return 0 if summary.owner == self._worker or summary.owner in self.lost else None
+        if (
+            summary.has_news
+            or summary.rest is None
+            or workflow_id in self.erased
+            or self.may_mend(workflow_id, summary)
+        ):
+            return 0
+        return summary.rest.due
+
+    def may_mend(self, workflow_id: str, summary: Summary) -> bool:
+        """Return whether a workflow was parked by another worker's code, and this one has not tried its own."""
+        is_foreign = summary.parked is not None and summary.parked.worker not in (None, self._worker)
+        return is_foreign and workflow_id not in self.failed and self._can_run(summary)
+
+    def _disown(self, workflow_id: str, owner: str | None) -> None:
+        if owner in self.owned:
+            self.owned[owner].discard(workflow_id)
+            if not self.owned[owner]:
+                del self.owned[owner]

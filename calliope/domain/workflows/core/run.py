@@ -1,0 +1,246 @@
+"""`WorkflowRun`: what a workflow's function calls. Each method asks its execution for a call, and awaits it."""
+
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from datetime import datetime, timedelta
+from typing import Any, TypeForm, overload
+
+from calliope.domain.unshared import unshared
+from calliope.domain.workflows.core.calls import Call, ChildStart, Group, RaceLost, Step
+from calliope.domain.workflows.core.execution import Execution
+from calliope.domain.workflows.core.functions import Functions
+from calliope.domain.workflows.errors import StepFailedError, WorkflowCancelled, WorkflowCodeError, WorkflowFailedError
+from calliope.domain.workflows.safeguards.foreign_waits import ONLY_THE_RUN
+from calliope.domain.workflows.values.call_ids import fingerprint
+from calliope.domain.workflows.values.signatures import result_type_of
+from calliope.domain.workflows.values.stored import packed, type_of, value_of
+from calliope.flow import Backoff
+from calliope.flow.arguments import check_count, check_seconds
+from calliope.limits import TIMESTAMP_MAX, TYPE_NAME_BYTES_MAX, checked_text
+from calliope.runtime.instants import EPOCH, datetime_of
+
+type WorkflowFunction[*A, T] = Callable[[WorkflowRun, *A], Coroutine[Any, Any, T]]
+
+
+class WorkflowRun:
+    """The first argument of a workflow's function. The function awaits only these methods.
+
+    After a restart the function runs again from its beginning, and each call returns its stored outcome. Any call can
+    raise `WorkflowCancelled`. A call that breaks a rule parks the workflow, whatever the function catches.
+
+    Attributes:
+        id: the id of the workflow.
+    """
+
+    def __init__(self, workflow_id: str, execution: Execution[Any], functions: Functions) -> None:
+        self.id = workflow_id
+        self._execution = execution
+        self._functions = functions
+
+    def now(self) -> datetime:
+        """Return the time of the last outcome, or of the start, in UTC. It is the same on replay."""
+        return datetime_of(self._execution.now)
+
+    async def step[*A, T](
+        self,
+        function: Callable[[*A], Awaitable[T]],
+        *arguments: *A,
+        attempts: int | None = None,
+        backoff: Backoff | None = None,
+        timeout_seconds: float | None = None,
+        name: str | None = None,
+        compare_arguments: bool = True,
+    ) -> T:
+        """Call a function unless its outcome is stored, and return a copy of its result.
+
+        Args:
+            function: an async function or method that is defined outside the workflow, and declares its result.
+            arguments: data. The function gets a copy.
+            attempts: how often it is tried before `StepFailedError` is raised. With None, it waits through outages,
+                and the last of the `attempts` of `Workflows` parks the workflow.
+            backoff: the pauses between attempts; by default those of `Workflows`.
+            timeout_seconds: an attempt that takes longer is cancelled, and has failed.
+            name: its stored name; by default that of the function. Pass the old name after renaming the function.
+            compare_arguments: with False, a stored outcome counts although the arguments have changed. They then need
+                not be data, and are not copied.
+
+        Raises:
+            Rejection: the function has raised it, or one of the `rejections` of `Workflows`.
+            StepFailedError: see `attempts`.
+        """
+        refuse = self._execution.refuse
+        if (reason := self._functions.why_no_step(function)) is not None:
+            raise refuse(reason)
+        name = function.__name__ if name is None else name
+        try:
+            _check_options(name, attempts, backoff, timeout_seconds)
+            result_type, compared = result_type_of(function), _fingerprint(arguments) if compare_arguments else b""
+        except (TypeError, ValueError) as error:
+            raise refuse(f"step {name}: {error}") from None
+        given = unshared(arguments) if compare_arguments else arguments
+        step = Step(function, given, result_type, attempts, backoff, timeout_seconds)
+        kind, data = await self._execution.call(name, compared, work=step, is_loose=not compare_arguments)
+        try:
+            if kind == "value":
+                result: T = value_of(data, result_type)
+                return result
+            failure = StepFailedError(data) if kind == "failed" else self._functions.rejections.rebuilt(data)
+        except ValueError:  # its text may show the value
+            raise refuse(f"the stored result of step {name} cannot be read as {result_type.name}") from None
+        except WorkflowCodeError as error:
+            raise refuse(f"step {name}: {error}") from None
+        raise failure
+
+    async def sleep(self, until: timedelta | datetime, /) -> None:
+        """Return after a delay from `now()`, or at a time with a time zone. Meanwhile the workflow needs no worker."""
+        await self._execution.call("sleep", due=self._due(until))
+
+    async def receive[S](self, signal_type: TypeForm[S], /, *, timeout: timedelta | datetime | None = None) -> S:
+        """Return the oldest unread signal of a class, or of a union of classes. Wait for one if there is none.
+
+        Raises:
+            TimeoutError: none was sent in time. The time of sending counts, even if no worker ran then.
+        """
+        try:
+            kind = type_of(signal_type)
+        except TypeError as error:
+            raise self._execution.refuse(f"receive: {error}") from None
+        due = None if timeout is None else self._due(timeout)
+        outcome = await self._execution.call("receive", due=due, signal_type=kind)
+        if outcome.kind == "timeout":
+            raise TimeoutError(f"no {kind.name} has come in time")
+        try:
+            signal: S = value_of(outcome.data, kind)
+        except ValueError:
+            raise self._execution.refuse(f"a stored signal cannot be read as {kind.name}") from None
+        return signal
+
+    async def child[*A, T](self, function: WorkflowFunction[*A, T], *arguments: *A) -> T:
+        """Run another registered workflow, on any worker, and return its result. A cancellation is passed on.
+
+        Raises:
+            Rejection: the child has not caught it.
+            WorkflowFailedError: the child has ended without a result for another reason.
+        """
+        execution = self._execution
+        execution.check_running()
+        try:
+            name, compared = self._functions.name_of(function), _fingerprint(arguments)
+            packed(forms := self._functions.signatures[name].stored_arguments(arguments))
+        except (TypeError, WorkflowCodeError) as error:
+            raise execution.refuse(f"child: {error}") from None
+        child_id = execution.ids.next(f"child {name}", compared)
+        end = await self._end_of_child(child_id, lambda cancels: ChildStart(child_id, name, forms, cancels))
+        try:
+            result: T = self._functions.result_of(child_id, name, end)
+        except WorkflowCodeError as error:
+            raise execution.refuse(f"child: {error}") from None
+        return result
+
+    @overload
+    async def gather[A, B](self, a: Awaitable[A], b: Awaitable[B], /) -> tuple[A, B]: ...
+    @overload
+    async def gather[A, B, C](self, a: Awaitable[A], b: Awaitable[B], c: Awaitable[C], /) -> tuple[A, B, C]: ...
+    @overload
+    async def gather[T](self, *branches: Awaitable[T]) -> tuple[T, ...]: ...
+    async def gather(self, *branches: Any) -> tuple[Any, ...]:
+        """Run branches at the same time, and return their results in order. A branch is a coroutine that uses the run.
+
+        An error is raised only when all have ended: a bug first, then a cancellation, then the first answer.
+        """
+        if not branches:
+            return ()
+        group = await self._joined(branches, is_race=False)
+        self._raise_worst([each.error for each in group.branches])
+        return tuple([each.value for each in group.branches])
+
+    @overload
+    async def race[A, B](self, a: Awaitable[A], b: Awaitable[B], /) -> A | B: ...
+    @overload
+    async def race[T](self, *branches: Awaitable[T]) -> T: ...
+    async def race(self, *branches: Any) -> Any:
+        """Return the result of the branch that ends first, or raise its error. With `sleep`, this is a deadline.
+
+        The others get `WorkflowCancelled`, even during a step. This returns when they have cleaned up.
+        """
+        if not branches:
+            raise self._execution.refuse("race needs at least one branch")
+        group = await self._joined(branches, is_race=True)
+        winner = group.winner or group.branches[0]  # without one, all were cancelled
+        self._raise_worst([winner.error, *[each.error for each in group.branches if self._rank(each.error) == 0]])
+        return winner.value
+
+    async def _end_of_child(self, child_id: str, request: Callable[[bool], ChildStart]) -> Any:
+        execution, compared, name = self._execution, child_id.encode(), request(False).function
+
+        def end() -> Call:
+            return execution.call("child", compared, child=child_id)
+
+        has_started = False
+        try:
+            await execution.call(f"start {name}", compared, work=request(False))
+            has_started = True
+            return (await end()).data
+        except WorkflowCancelled as cancelled:
+            # A cancellation never interrupts work that may have begun, but a lost race does.
+            if not has_started and not isinstance(cancelled, RaceLost):
+                raise
+            await execution.call(f"cancel {name}", compared, work=request(True))
+            data = (await end()).data
+            if isinstance(cancelled, RaceLost) or data == ["cancelled", None]:
+                raise
+        execution.current.was_cancelled = False  # too late: the parent must see the result, and is cancelled next
+        return data
+
+    async def _joined(self, branches: tuple[Any, ...], *, is_race: bool) -> Group:
+        try:
+            if not all(isinstance(each, Coroutine) for each in branches):
+                raise self._execution.refuse(
+                    f"each branch must be a coroutine, such as run.step(…); unpack a list with *. {ONLY_THE_RUN}"
+                )
+            group = self._execution.group(branches, is_race=is_race)
+        except WorkflowCodeError, GeneratorExit:
+            for each in branches:
+                if isinstance(each, Coroutine):
+                    each.close()  # or Python warns that it was never awaited
+            raise
+        await group
+        return group
+
+    def _rank(self, error: BaseException | None) -> int:
+        """A bug must not hide behind a cancellation, nor that behind an answer."""
+        answers = (*self._functions.rejections.classes, StepFailedError, WorkflowFailedError, TimeoutError)
+        return 3 if error is None else 2 if isinstance(error, answers) else int(isinstance(error, WorkflowCancelled))
+
+    def _raise_worst(self, errors: Iterable[BaseException | None]) -> None:
+        if (error := min(errors, key=self._rank)) is not None:
+            # The branch that waited for the group is hereby told, and must not be told again.
+            self._execution.current.was_cancelled |= type(error) is WorkflowCancelled
+            if isinstance(error, RaceLost):
+                self._execution.current.lost_in = None
+            raise error
+
+    def _due(self, until: object) -> int:
+        if isinstance(until, timedelta):
+            due = self._execution.now + until // timedelta.resolution
+        elif isinstance(until, datetime) and until.utcoffset() is not None:
+            due = (until - EPOCH) // timedelta.resolution
+        else:
+            raise self._execution.refuse("a workflow waits for a timedelta, or until a datetime with a time zone")
+        return min(due, TIMESTAMP_MAX)
+
+
+def _fingerprint(arguments: tuple[Any, ...]) -> bytes:
+    try:
+        return fingerprint(arguments)
+    except TypeError as error:
+        raise TypeError(f"{error}. Pass only data, and reach a client through a method or a global name") from None
+
+
+def _check_options(name: str, attempts: int | None, backoff: object, timeout_seconds: float | None) -> None:
+    checked_text("name", name, TYPE_NAME_BYTES_MAX)
+    if attempts is not None:
+        check_count("attempts", attempts)
+    if timeout_seconds is not None:
+        check_seconds("timeout_seconds", timeout_seconds)
+    if not isinstance(backoff, Backoff | None):
+        raise TypeError(f"backoff must be a Backoff, not {backoff!r}")

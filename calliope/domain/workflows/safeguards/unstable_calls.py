@@ -1,0 +1,72 @@
+"""Refuses a function that calls the clock, chance or the event loop, before its first workflow starts.
+
+A replay notices another value only if it reaches the arguments of a stored call. One that decides an `if`, or becomes
+the result, would be wrong in silence. A sandbox would find more, but would have to patch modules that the whole program
+shares. So this reads what the function calls by name, and the helpers that it calls so. It cannot see behind a method
+of an argument or a local variable.
+"""
+
+import os
+import random
+import secrets
+import sys
+import time
+import uuid
+from collections.abc import Callable
+from datetime import date
+from types import BuiltinFunctionType, FunctionType, MethodType
+from typing import Any
+
+from calliope.domain.identity import Identifier, uuid7
+from calliope.domain.workflows.safeguards.foreign_waits import ONLY_THE_RUN
+from calliope.runtime.functions.reader import Use, functions_behind, uses_from
+
+_CLOCKS = (time.time, time.time_ns, time.monotonic, time.monotonic_ns, time.perf_counter, time.perf_counter_ns)
+_CHANCE = (os.urandom, uuid.uuid1, uuid.uuid4, uuid.uuid6, uuid.uuid7, uuid7)
+_CLOCKS_OF_DATES = ("now", "utcnow", "today")
+_EVENT_LOOPS = ("asyncio", "_asyncio", "anyio", "trio")
+_LOGGERS = ("logging", "structlog", "loguru")
+
+
+def check_calls(function: Callable[..., Any]) -> set[str]:
+    """Return the qualified names of a function and of the helpers that it calls.
+
+    Raises:
+        TypeError: one of them calls something that a replay could not repeat.
+    """
+    names = {each.__qualname__ for each in functions_behind(function)}
+    for use in uses_from(function, follows=_is_helper, load=True):
+        names.add(use.function.__qualname__)
+        if use.is_called:
+            place = f"{use.function.__qualname__} calls {use.name} in line {use.line}"
+            if _is_unstable(use.value):
+                raise TypeError(f"{place}, which gives another value on replay. Use run.now(), or call it in a step")
+            if _package_of(use.value) in _EVENT_LOOPS and not _is_exception(use.value):
+                raise TypeError(f"{place}. {ONLY_THE_RUN}")
+    return names
+
+
+def _is_helper(use: Use) -> bool:
+    """A log line may have the time, and Calliope's own functions, such as `in_thread`, only prepare a step."""
+    package = _package_of(use.value)
+    return use.is_called and package not in sys.stdlib_module_names and package not in (*_LOGGERS, "calliope")
+
+
+def _is_unstable(value: Any) -> bool:
+    if type(value) not in (FunctionType, BuiltinFunctionType, MethodType):  # other objects may have any `__eq__`
+        return False
+    if isinstance(holder := getattr(value, "__self__", None), type):
+        is_clock = issubclass(holder, date) and value.__name__ in _CLOCKS_OF_DATES
+        return is_clock or (issubclass(holder, Identifier) and value.__name__ == "new")
+    is_secret = _package_of(value) == secrets.__name__
+    return isinstance(holder, random.Random) or is_secret or value in _CLOCKS or value in _CHANCE
+
+
+def _package_of(value: Any) -> str:
+    behind = functions_behind(value)
+    owner = behind[-1] if behind else value if issubclass(type(value), type | BuiltinFunctionType) else None
+    return (getattr(owner, "__module__", None) or "").partition(".")[0]
+
+
+def _is_exception(value: Any) -> bool:
+    return isinstance(value, type) and issubclass(value, BaseException)

@@ -1,0 +1,106 @@
+"""`WorkflowStreams`: writes to the streams of the workflows of one name."""
+
+from collections.abc import Awaitable, Sequence
+from typing import Any
+
+from calliope.domain.reacting.delivering import derived_id
+from calliope.domain.workflows.core.history import Summary
+from calliope.domain.workflows.errors import UnknownWorkflowError
+from calliope.domain.workflows.events import Ended, Leaving, Request, Requested, Started, WorkerEvent, WorkflowEvent
+from calliope.domain.workflows.storage.forks import Record, stamp
+from calliope.domain.workflows.storage.keys import Keys
+from calliope.domain.workflows.storage.reading import Stream, prefix_of, read_history, read_summary, stream_of
+from calliope.domain.workflows.values.stored import Stored, packed
+from calliope.errors import ExpectedVersionError
+from calliope.events.recorded_event import PersistReply
+from calliope.journal import Journal
+from calliope.runtime.system import urandom
+from calliope.streams.holding import Replicas
+from calliope.streams.replicated_stream import ReplicatedEventStream
+
+
+class WorkflowStreams:
+    """The streams of the workflows of one name. A workflow keeps the kind of stream that it was started with.
+
+    Args:
+        journal: the journal.
+        name: the name of the workflows.
+        home: the replica that runs them, if new workflows get replicated streams.
+        replicas: how many replicas must hold each write to a replicated stream.
+
+    Attributes:
+        prefix: how the ids of the streams begin.
+    """
+
+    def __init__(self, journal: Journal, name: str, home: str | None = None, replicas: Replicas = 1) -> None:
+        self.journal, self.name, self.home = journal, name, home
+        self.prefix = prefix_of(name)
+        self._replicas = replicas
+
+    def stream(self, workflow_id: str, *, is_replicated: bool) -> Stream:
+        """Return a handle on the stream of a workflow."""
+        return stream_of(self.journal, self.prefix + workflow_id, is_replicated=is_replicated, home=self.home)
+
+    async def summary(self, workflow_id: str, *, is_brief: bool = False) -> Summary:
+        """Return where a workflow stands, or raise `UnknownWorkflowError`. A brief one has only its start and end."""
+        summary = await read_summary(self.journal, self.prefix + workflow_id, WorkerEvent if is_brief else Leaving)
+        if summary is None:
+            raise UnknownWorkflowError(
+                f"the workflows {self.name!r} have none with the id {workflow_id!r}; start it first"
+            )
+        return summary
+
+    def append(
+        self, stream: Stream, events: Sequence[WorkflowEvent], event_id: str, **options: Any
+    ) -> Awaitable[PersistReply[WorkflowEvent]]:
+        """Store events. The options are those of `persist`."""
+        if self._replicas != 1 and isinstance(stream, ReplicatedEventStream):
+            options["replicas"] = self._replicas
+        return stream.persist(events, event_id=event_id, **options)
+
+    async def start(
+        self, workflow_id: str, start: Started, *, is_replicated: bool, is_cancelled: bool = False, term: int = 0
+    ) -> Record | None:
+        """Store a start and return its record; None if the workflow exists. `term` is that of a claiming worker."""
+        stream = self.stream(workflow_id, is_replicated=is_replicated)
+        events = [start, Requested("cancel")] if is_cancelled else [start]
+        metadata = stamp(start, term) if is_replicated and start.worker else None
+        # The id also becomes the `causation_id` of all that the steps write, so it differs between workflows.
+        first = (await self.append(stream, events, derived_id(stream.stream_id), metadata=metadata)).records[0]
+        return first if first.data == start else None
+
+    async def add(self, workflow_id: str, summary: Summary, news: WorkflowEvent, event_id: str) -> bool:
+        """Store news once. Return whether they precede the end, so that the workflow can get them.
+
+        There is no expected version, because a workflow with quick steps would always be ahead of the sender.
+        """
+        if summary.end is not None:
+            history = await read_history(self.journal, self.prefix + workflow_id)
+            return history is not None and event_id in history.signal_ids
+        stream = self.stream(workflow_id, is_replicated=summary.is_replicated)
+        before = (await self.append(stream, [news], event_id)).sequence_number - 1
+        if before <= summary.version:
+            return True
+        return not any(isinstance(each, Ended) for each in await stream.query(summary.version, before).run_collect())
+
+    async def cancel(self, workflow_id: str) -> bool:
+        """Ask a workflow to stop. Return False if it has ended."""
+        summary = await self.summary(workflow_id, is_brief=True)
+        return summary.end is None and await self.add(workflow_id, summary, Requested("cancel"), "cancel")
+
+    async def decide(self, workflow_id: str, what: Request) -> bool:
+        """Request a retry or a skip of a parked workflow. Return whether it was parked."""
+        while (summary := await self.summary(workflow_id)).parked is not None:
+            stream, version = self.stream(workflow_id, is_replicated=summary.is_replicated), summary.version
+            try:
+                event_id = derived_id(what, self.journal.id, version)
+                await self.append(stream, [Requested(what)], event_id, expected_version=version)
+            except ExpectedVersionError:
+                continue  # a worker may have mended it
+            return True
+        return False
+
+
+def new_start(function: str, arguments: list[Stored], keys: Keys, now: int, parent: str | None = None) -> Started:
+    """Return the start of a workflow, with a new salt."""
+    return Started(function, keys.sealed(packed([urandom(16), arguments])), now, keys.key_id, parent)

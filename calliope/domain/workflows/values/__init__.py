@@ -1,0 +1,4 @@
+"""What a workflow stores of a program's values (`stored.py`, `rejections.py`), and how it names calls (`call_ids.py`).
+
+Start reading at `signatures.py`, which finds the declared types.
+"""

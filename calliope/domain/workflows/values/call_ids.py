@@ -1,0 +1,121 @@
+"""`CallIds`: names each call of a function by its name, its arguments, and the count of equal calls before it.
+
+A stored outcome finds its call by this id, so changed code never gets the outcome of another call. Numbering the calls
+would not do: after two calls have changed places, each would get the other's result.
+
+The ids are stored, and are the idempotency keys of steps. So `fingerprint` must never change its results.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterator, Mapping
+from dataclasses import fields, is_dataclass
+from enum import Enum
+from functools import lru_cache
+from hashlib import blake2b
+from pathlib import PurePath
+from typing import Any
+
+import msgspec
+
+from calliope.events.values.parts import CLASSES_REMEMBERED_MAX, field_names, required_names
+
+_encode = msgspec.json.Encoder().encode
+
+_FROM_FACTORY: Any = object()
+"""Stands for a default that a factory makes. It is never called, because it may read the clock."""
+
+
+class CallIds:
+    """Counts the calls of one run of a function.
+
+    Args:
+        salt: differs between workflows. Without it, an id reveals nothing.
+    """
+
+    def __init__(self, salt: bytes) -> None:
+        self._salt = salt
+        self._counts = Counter[bytes]()
+
+    def next(self, name: str, compared: bytes) -> str:
+        """Return the id of the next call with a name and a fingerprint."""
+        content = blake2b(b"%s\0%s" % (name.encode(), compared), digest_size=16).digest()
+        self._counts[content] += 1
+        return blake2b(b"%s%d" % (content, self._counts[content]), key=self._salt, digest_size=16).hexdigest()
+
+
+def fingerprint(value: Any) -> bytes:
+    """Return bytes that are equal for equal data in every process, also after a class got a field with a default.
+
+    Raises:
+        TypeError: the value is not data.
+    """
+    try:
+        return _encode(_plain(value))
+    except (ValueError, OverflowError, RecursionError) as error:  # their texts may show the value
+        raise TypeError(f"a value cannot be compared, because of a {type(error).__name__}") from None
+
+
+def _plain(value: Any) -> Any:
+    if value is None or isinstance(value, str | int | Enum):
+        return _plain(value.value) if isinstance(value, Enum) else _exact(value)
+    if isinstance(value, float):
+        return int(value) if value.is_integer() else float.__repr__(value)  # a stored 1 may be read as 1.0
+    if isinstance(value, list | tuple | deque):
+        return list(map(_plain, value))
+    if isinstance(value, set | frozenset | Mapping):
+        return sorted(map(_plain, value.items() if isinstance(value, Mapping) else value), key=_encode)
+    if field_names(type(value)) is not None:
+        return sorted(_given_fields(value))
+    if isinstance(value, PurePath):
+        return value.as_posix()
+    try:
+        return msgspec.to_builtins(value)
+    except TypeError:
+        raise TypeError(f"a {type(value).__qualname__} is not data") from None
+
+
+def _exact(value: str | int | None) -> Any:
+    """Return a value as one of the built-in class. msgspec refuses subclasses."""
+    if value is None or type(value) in (str, int, bool):
+        return value
+    return str.__str__(value) if isinstance(value, str) else int(value)
+
+
+def _given_fields(value: Any) -> Iterator[list[Any]]:
+    """Yield the names and values of the fields that do not have their default. A factory's default is an empty one."""
+    defaults = _defaults_of(type(value))
+    for name in field_names(type(value)) or ():
+        part = getattr(value, name, None)
+        if name not in defaults:
+            yield [name, _plain(part)]
+        elif part is not (default := defaults[name]):
+            plain = _plain(part)
+            if not (plain in ([], None) if default is _FROM_FACTORY else _is_same(plain, default)):
+                yield [name, plain]
+
+
+def _is_same(plain: Any, default: Any) -> bool:
+    try:
+        return bool(plain == _plain(default))
+    except TypeError:  # a marker such as `msgspec.UNSET`
+        return False
+
+
+@lru_cache(CLASSES_REMEMBERED_MAX)
+def _defaults_of(kind: Any) -> dict[str, Any]:
+    if issubclass(kind, msgspec.Struct):
+        declared = dict(zip(reversed(kind.__struct_fields__), reversed(kind.__struct_defaults__), strict=False))
+    elif hasattr(kind, "__attrs_attrs__"):
+        declared = {each.name: each.default for each in kind.__attrs_attrs__}
+    else:
+        found = {each.name: each for each in fields(kind)} if is_dataclass(kind) else kind.model_fields
+        declared = {
+            name: _FROM_FACTORY if callable(each.default_factory) else each.default for name, each in found.items()
+        }
+        declared["__pydantic_extra__"] = _FROM_FACTORY
+    required = required_names(kind)
+    return {
+        name: _FROM_FACTORY if type(default).__name__ == "Factory" else default  # of msgspec or attrs
+        for name, default in declared.items()
+        if name not in required and default is not msgspec.NODEFAULT
+    }

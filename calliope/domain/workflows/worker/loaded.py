@@ -1,0 +1,151 @@
+"""`Loaded`: a workflow in the memory of a worker. It carries out the plans of its `Planner`, and decides nothing."""
+
+import logging
+from contextlib import suppress
+from functools import partial
+
+import anyio
+from anyio.abc import TaskGroup
+from anyio.lowlevel import checkpoint
+
+from calliope.context import caused_by
+from calliope.domain.errors import HomeError
+from calliope.domain.workflows.core.calls import Call
+from calliope.domain.workflows.core.history import History
+from calliope.domain.workflows.core.planner import Plan, Planner
+from calliope.domain.workflows.core.replay import Replay
+from calliope.domain.workflows.errors import UnknownWorkflowError
+from calliope.domain.workflows.events import Ended, News, Signalled, WorkflowParked
+from calliope.domain.workflows.storage.forks import Record, counting, stamp, term_of
+from calliope.domain.workflows.storage.keys import Keys
+from calliope.domain.workflows.storage.reading import Stream, all_records, apply_all, folded
+from calliope.domain.workflows.worker.parts import Shift
+from calliope.domain.workflows.worker.steps import work_for
+from calliope.errors import ExpectedVersionError
+from calliope.runtime.waking import Signal
+
+_logger = logging.getLogger("calliope.domain.workflows")
+
+
+class Loaded:
+    """A workflow with its function. It stays usable after it was released, so that its next signal needs no replay.
+
+    Attributes:
+        history: what its stream says.
+        planner: decides for it.
+        is_outdated: whether another worker has written while this one had decided something. It must then be closed.
+    """
+
+    def __init__(self, workflow_id: str, stream: Stream, start: Record, history: History, shift: Shift) -> None:
+        parts = shift.parts
+        self.history, self.is_outdated = history, False
+        self._id, self._stream, self._start, self._shift = workflow_id, stream, start, shift
+        self._keys = Keys(parts.streams.journal, history.start.key_id)
+        self._replay = Replay(workflow_id, history, parts.functions, self._keys)
+        self.planner = Planner(self._replay, self._keys, shift.worker, parts.retries, parts.hide)
+        self._changed = Signal()
+        self._heard = 0
+        self._scopes: dict[str, anyio.CancelScope] = {}
+
+    @classmethod
+    async def read(cls, workflow_id: str, stream: Stream, shift: Shift) -> Loaded | None:
+        """Read the stream of a workflow; None if there is none. Raise `HomeError` if a later home has run it."""
+        records = await shift.outages.through(partial(all_records, stream))
+        kept = counting(records)
+        if (history := folded(History, kept, records[-1].sequence_number if records else 0)) is None:
+            return None
+        if history.is_replicated and max(map(term_of, kept)) > shift.term:
+            raise HomeError(f"another home has taken over the workflows {shift.parts.streams.name!r}")
+        return cls(workflow_id, stream, kept[0], history, shift)
+
+    def wake(self, version: int = 0) -> None:
+        """Plan again. `version` is one that the stream is known to have."""
+        self._heard = max(self._heard, version)
+        self._changed.set()
+
+    async def read_news(self) -> bool:
+        """Read what was added to the stream. Return False if that is more than news, so that all must be read again."""
+        self._heard, records = 0, self._stream.records(self.history.version)
+        added = await self._shift.outages.through(records.run_collect)
+        if not all(isinstance(each.data, News) for each in added):
+            self.is_outdated = True
+        elif added:
+            apply_all(self.history, added)
+            self.history.version = added[-1].sequence_number
+        return not self.is_outdated
+
+    async def work(self, *, has_claim: bool) -> None:
+        """Run the workflow until it waits, is parked, has ended, or belongs to another worker."""
+        self.planner.begin(has_claim=has_claim)
+        try:
+            with caused_by(self._start):
+                async with anyio.create_task_group() as tasks:
+                    while await self._turn(tasks):
+                        pass
+                    tasks.cancel_scope.cancel()
+        finally:
+            self._shift.timers.discard(self._id)
+
+    def close(self) -> None:
+        """Unload the function."""
+        self._replay.close()
+
+    async def _turn(self, tasks: TaskGroup) -> bool:
+        """Carry out one plan, and wait for a reason to make the next. Return whether the workflow stays."""
+        if self._heard > self.history.version and not await self.read_news():
+            return False
+        plan = await self._shift.outages.through(self._plan, ends_outage=False)
+        try:
+            await self._store(plan)
+        except ExpectedVersionError as error:
+            self.is_outdated = error.actual < self.history.version  # retention has deleted it
+            return not self.is_outdated and await self.read_news()
+        self.planner.stored(plan)
+        if plan.leaving is not None:
+            return False
+        for call_id in plan.interrupted & self._scopes.keys():
+            self._scopes[call_id].cancel()
+        for call in plan.begun:
+            self._scopes[call.id] = anyio.CancelScope()
+            tasks.start_soon(self._do, call)
+        if plan.wake_at is not None:
+            self._shift.timers.discard(self._id)  # this frees the memory of earlier times
+            self._shift.timers.put(self._id, plan.wake_at)
+        await (checkpoint() if plan.has_more else self._changed.wait())
+        return True
+
+    async def _plan(self) -> Plan:
+        await self._keys.fetch()
+        return self.planner.plan(self._shift.parts.wall_clock(), is_stopping=self._shift.stop.requested)
+
+    async def _store(self, plan: Plan) -> None:
+        shift, history = self._shift, self.history
+        if not plan.events:
+            return
+        if isinstance(plan.leaving, Ended) and plan.leaving.state != "erased" and history.start.parent is not None:
+            await shift.outages.through(partial(self._tell, history.start.parent, plan.leaving))
+        append = partial(
+            shift.parts.streams.append,
+            *(self._stream, plan.events, f"{shift.worker}:{history.version}"),
+            expected_version=history.version,
+            metadata=stamp(history.start, shift.term) if history.is_replicated else None,
+        )
+        await shift.outages.through(append)
+        if isinstance(plan.leaving, WorkflowParked):
+            _logger.error("workflow %r is parked: %s", self._id, plan.leaving.error)
+
+    async def _tell(self, parent: str, end: Ended) -> None:
+        """Tell the parent of this child's end. They share their key, so an erased child has an erased parent."""
+        parts = self._shift.parts
+        with suppress(UnknownWorkflowError):  # it was skipped, and then deleted
+            if (summary := await parts.streams.summary(parent, is_brief=True)).end is None:
+                signal = Signalled("", end.data, parts.wall_clock(), self._id)
+                await parts.streams.add(parent, summary, signal, f"child {self._id}")
+
+    async def _do(self, call: Call) -> None:
+        end = None
+        with self._scopes[call.id]:
+            end = await work_for(call, self._id, self.history, self._shift)
+        del self._scopes[call.id]
+        self.planner.finished(call, end)
+        self._changed.set()

@@ -1,0 +1,72 @@
+"""`Parts`: the settings of a `Workflows` object. `Shift`: what the tasks of one run of a worker share."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+import anyio
+
+from calliope.domain.reacting.agenda import Agenda
+from calliope.domain.reacting.outages import Outages, is_journal_away
+from calliope.domain.reacting.stop import Stop
+from calliope.domain.workflows.core.functions import Functions
+from calliope.domain.workflows.core.history import Summary
+from calliope.domain.workflows.core.retries import Retries
+from calliope.domain.workflows.events import Started
+from calliope.domain.workflows.storage.writing import WorkflowStreams
+from calliope.flow import Clock
+from calliope.personal.redaction import Hide
+from calliope.runtime.instants import MicrosecondClock
+
+
+@dataclass(frozen=True)
+class Parts:
+    """The checked arguments of `Workflows`.
+
+    Attributes:
+        hide: returns what may be stored and logged of an error.
+        admit: returns when a step may begin; see `FollowerHome.admit`.
+    """
+
+    streams: WorkflowStreams
+    functions: Functions
+    retries: Retries
+    is_outage: Callable[[BaseException], bool]
+    parallelism: int
+    wall_clock: MicrosecondClock
+    clock: Clock
+    hide: Hide
+    admit: Callable[[], Awaitable[None]]
+
+    def can_run(self, summary: Summary) -> bool:
+        """Return whether this program has the function and the keys of a workflow, and its home if it needs one."""
+        has_keys = summary.start.key_id is None or self.streams.journal.keyring is not None
+        has_home = not summary.is_replicated or self.streams.home is not None
+        return has_keys and has_home and summary.start.function in self.functions.by_name
+
+
+class Shift:
+    """One run of a worker, from its start to its stop or to a setback of its journal.
+
+    Attributes:
+        parts: its settings.
+        worker: its id.
+        term: how often the home was taken over before it; see `forks.py`.
+        stop: the request to begin no further step.
+        start: starts a workflow; it gets the id, the start, and whether the stream is replicated.
+        outages: waits while the journal is unavailable, or too few replicas answer.
+        permits: limits the steps that run at once.
+        timers: when the loaded workflows must plan again, by id.
+    """
+
+    def __init__(
+        self, parts: Parts, worker: str, term: int, stop: Stop, start: Callable[[str, Started, bool], Awaitable[bool]]
+    ) -> None:
+        self.parts, self.worker, self.term, self.stop, self.start = parts, worker, term, stop, start
+        self.outages = Outages(f"workflows {parts.streams.name!r}", parts.clock.sleep, is_outage=is_store_away)
+        self.permits = anyio.Semaphore(parts.parallelism, fast_acquire=True)
+        self.timers = Agenda[str](parts.wall_clock, parts.clock)
+
+
+def is_store_away(error: BaseException) -> bool:
+    """Return whether a write can be repeated later. The error of `replicas` cannot be imported here."""
+    return is_journal_away(error) or type(error).__name__ == "QuorumTimeoutError"

@@ -135,7 +135,7 @@ class _Cuts:
     async def workflow(self, stream: StreamSummary) -> Cut | None:
         """A workflow needs all events until it has ended. A child stays while its parent could start it again."""
         whole = await self._whole(stream)
-        summary = whole and await read_summary(self._journal, stream.stream_id, WorkerEvent)
+        summary = None if whole is None else await read_summary(self._journal, stream.stream_id, WorkerEvent)
         if summary is None or summary.end is None:
             return None
         if summary.start.parent is not None:

@@ -18,7 +18,7 @@ from calliope.domain.workflows.errors import (
 )
 from calliope.domain.workflows.events import Ended, Signalled, Started, WorkflowParked
 from calliope.domain.workflows.storage.keys import Keys, is_key_of, key_for
-from calliope.domain.workflows.storage.writing import new_start
+from calliope.domain.workflows.storage.writing import SALT_BYTES, new_start
 from calliope.domain.workflows.values.call_ids import fingerprint
 from calliope.domain.workflows.values.stored import Stored, packed, stored, unpacked, value_of
 from calliope.domain.workflows.worker.parts import Parts
@@ -53,6 +53,7 @@ class Client:
         name = self._functions.name_of(function)
         signature = self._functions.signatures.get(name)
         forms = signature.stored_arguments(arguments) if signature else list(map(stored, arguments))
+        _packed([bytes(SALT_BYTES), forms])
         if person is not None:
             person = checked_id("person", str(person) if isinstance(person, int) else person, STREAM_ID_BYTES_MAX)
         # A repetition must not make a new key for a person who was forgotten meanwhile.
@@ -76,12 +77,12 @@ class Client:
         if field_names(type(signal)) is None:
             shown = f"the class {signal.__name__} itself" if isinstance(signal, type) else f"a {type(signal).__name__}"
             raise TypeError(f"a signal must be an object of a class that could be an event, not {shown}")
-        form = stored(signal)
+        data = _packed(form := stored(signal))
         key = uuid4() if signal_id is None else derived_id(checked_id("signal_id", signal_id, EVENT_ID_BYTES_MAX))
         summary = await self._streams.summary(workflow_id, is_brief=True)
         await (keys := Keys(self._journal, summary.start.key_id)).fetch()
         with suppress(Erased):
-            news = Signalled(form[0], keys.sealed(packed(form)), self._parts.wall_clock())
+            news = Signalled(form[0], keys.sealed(data), self._parts.wall_clock())
             if await self._streams.add(workflow_id, summary, news, f"signal {key}"):
                 return
         raise WorkflowEndedError(f"workflow {workflow_id!r} has ended, and will not receive the signal")
@@ -158,3 +159,10 @@ class Client:
                 await first_of(later.run_first, tried.wait)
             else:
                 raise WorkflowParkedError(f"workflow {workflow_id!r} is parked: {summary.parked.error}")
+
+
+def _packed(data: Any) -> bytes:
+    try:
+        return packed(data)
+    except WorkflowCodeError as error:
+        raise ValueError(f"nothing was written, because {error}") from None

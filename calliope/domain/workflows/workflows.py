@@ -130,7 +130,9 @@ class Workflows:
     ) -> bool: ...
     @overload
     async def start(self, workflow_id: str | UUID, function: str, *arguments: Any, person: _Person = None) -> bool: ...
-    async def start(self, workflow_id: str | UUID, function: Any, *arguments: Any, person: _Person = None) -> bool:
+    async def start(  # type: ignore[misc] # mypy does not match `*arguments: *A` with `Any`
+        self, workflow_id: str | UUID, function: Any, *arguments: Any, person: _Person = None
+    ) -> bool:
         """Start a workflow, and return when that is durable. Return False if it was started so before.
 
         Args:
@@ -156,7 +158,9 @@ class Workflows:
     ) -> T: ...
     @overload
     async def execute(self, workflow_id: str | UUID, function: str, *arguments: Any, person: _Person = None) -> Any: ...
-    async def execute(self, workflow_id: str | UUID, function: Any, *arguments: Any, person: _Person = None) -> Any:
+    async def execute(  # type: ignore[misc] # mypy does not match `*arguments: *A` with `Any`
+        self, workflow_id: str | UUID, function: Any, *arguments: Any, person: _Person = None
+    ) -> Any:
         """Call `start`, and return the `result`. Cancellation stops only the wait."""
         await self.start(workflow_id, function, *arguments, person=person)
         return await self.result(workflow_id)
@@ -192,7 +196,7 @@ class Workflows:
 
         Raises:
             WorkflowEndedError: the workflow has ended. Another site than the home may not know that yet.
-            EventEncodingError, TypeError: the signal cannot be stored; nothing was written.
+            EventEncodingError, TypeError, ValueError: the signal cannot be stored; nothing was written.
 
         After cancellation the signal may be stored or not: send it again with its `signal_id`.
         """

@@ -45,7 +45,7 @@ class Functions:
         """Return the name under which a function is started: the first that it has. Else raise `TypeError`."""
         if isinstance(function, str):
             return checked_text("the name of a function", function, TYPE_NAME_BYTES_MAX)
-        if not callable(function) or function not in self._names:
+        if function not in self._names:
             raise TypeError(f"{function!r:.200} is not among the functions that Workflows(…) has got")
         return self._names[function]
 
@@ -68,7 +68,7 @@ class Functions:
         Raises:
             WorkflowCodeError: this code cannot read them.
         """
-        state, detail = end or ("skipped", None)
+        state, detail = end or ["skipped", ""]
         if state == "succeeded":
             try:
                 return value_of(detail, self.signatures[function].result if function in self.signatures else None)

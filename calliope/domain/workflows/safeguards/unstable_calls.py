@@ -14,8 +14,11 @@ import time
 import uuid
 from collections.abc import Callable
 from datetime import date
+from functools import reduce
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any
+
+import anyio
 
 from calliope.domain.identity import Identifier, uuid7
 from calliope.domain.workflows.safeguards.foreign_waits import ONLY_THE_RUN
@@ -41,7 +44,7 @@ def check_calls(function: Callable[..., Any]) -> set[str]:
             place = f"{use.function.__qualname__} calls {use.name} in line {use.line}"
             if _is_unstable(use.value):
                 raise TypeError(f"{place}, which gives another value on replay. Use run.now(), or call it in a step")
-            if _package_of(use.value) in _EVENT_LOOPS and not _is_exception(use.value):
+            if _is_of_event_loop(use):
                 raise TypeError(f"{place}. {ONLY_THE_RUN}")
     return names
 
@@ -68,5 +71,9 @@ def _package_of(value: Any) -> str:
     return (getattr(owner, "__module__", None) or "").partition(".")[0]
 
 
-def _is_exception(value: Any) -> bool:
-    return isinstance(value, type) and issubclass(value, BaseException)
+def _is_of_event_loop(use: Use) -> bool:
+    value = use.value
+    if use.values[0] is anyio:  # it imports its names on demand, which the reader never asks a module to do
+        value = reduce(lambda holder, name: getattr(holder, name, None), use.names[1:], anyio)
+    is_exception = issubclass(type(value), type) and issubclass(value, BaseException)
+    return _package_of(value) in _EVENT_LOOPS and not is_exception

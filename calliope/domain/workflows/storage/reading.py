@@ -1,7 +1,6 @@
 """Reads the stream of one workflow: as a whole for a worker, and only at its ends for all others."""
 
 from collections.abc import Sequence
-from types import UnionType
 from typing import Any
 
 from calliope.domain.homes import watch_of
@@ -68,13 +67,13 @@ async def read_history(journal: Journal, stream_id: str) -> History | None:
     return folded(History, counting(records), records[-1].sequence_number if records else 0)
 
 
-async def read_summary(journal: Journal, stream_id: str, since: UnionType = Leaving) -> Summary | None:
+async def read_summary(journal: Journal, stream_id: str, since: Any = Leaving) -> Summary | None:
     """Return where a workflow stands, or None if there is none. See `summary_of`."""
     found = await journal.store.stream(stream_id)
     return None if found is None else await summary_of(journal, found, since)
 
 
-async def summary_of(journal: Journal, found: StreamSummary, since: UnionType = Leaving) -> Summary | None:
+async def summary_of(journal: Journal, found: StreamSummary, since: Any = Leaving) -> Summary | None:
     """Return where a workflow stands, from its start and the events since the last one of some classes.
 
     With `since=WorkerEvent`, a workflow that runs costs as little as one that waits, but only `start`, `end` and

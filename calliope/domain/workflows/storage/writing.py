@@ -18,6 +18,8 @@ from calliope.runtime.system import urandom
 from calliope.streams.holding import Replicas
 from calliope.streams.replicated_stream import ReplicatedEventStream
 
+SALT_BYTES = 16
+
 
 class WorkflowStreams:
     """The streams of the workflows of one name. A workflow keeps the kind of stream that it was started with.
@@ -63,7 +65,7 @@ class WorkflowStreams:
     ) -> Record | None:
         """Store a start and return its record; None if the workflow exists. `term` is that of a claiming worker."""
         stream = self.stream(workflow_id, is_replicated=is_replicated)
-        events = [start, Requested("cancel")] if is_cancelled else [start]
+        events: list[WorkflowEvent] = [start, Requested("cancel")] if is_cancelled else [start]
         metadata = stamp(start, term) if is_replicated and start.worker else None
         # The id also becomes the `causation_id` of all that the steps write, so it differs between workflows.
         first = (await self.append(stream, events, derived_id(stream.stream_id), metadata=metadata)).records[0]
@@ -103,4 +105,4 @@ class WorkflowStreams:
 
 def new_start(function: str, arguments: list[Stored], keys: Keys, now: int, parent: str | None = None) -> Started:
     """Return the start of a workflow, with a new salt."""
-    return Started(function, keys.sealed(packed([urandom(16), arguments])), now, keys.key_id, parent)
+    return Started(function, keys.sealed(packed([urandom(SALT_BYTES), arguments])), now, keys.key_id, parent)

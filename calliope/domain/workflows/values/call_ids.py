@@ -83,8 +83,9 @@ def _exact(value: str | int | None) -> Any:
 
 def _given_fields(value: Any) -> Iterator[list[Any]]:
     """Yield the names and values of the fields that do not have their default. A factory's default is an empty one."""
-    defaults = _defaults_of(type(value))
-    for name in field_names(type(value)) or ():
+    kind: Any = type(value)
+    defaults = _defaults_of(kind)
+    for name in field_names(kind) or ():
         part = getattr(value, name, None)
         if name not in defaults:
             yield [name, _plain(part)]

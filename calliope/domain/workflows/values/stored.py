@@ -1,5 +1,6 @@
 """The stored form of arguments, results and signals. They get the checks, versions and upcasters of events."""
 
+from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
@@ -19,8 +20,9 @@ type Stored = list[Any]
 _WITHOUT_FIELDS = data_type_of(0).carried(0).type
 """The stored type of a value such as a number or a list."""
 
+_remembered: Callable[[Any], DataType] = lru_cache(TYPES_REMEMBERED_MAX)(DataType)
 
-@lru_cache(TYPES_REMEMBERED_MAX)
+
 def type_of(hint: Any) -> DataType:
     """Return the encoder and decoder of a declared type.
 
@@ -28,7 +30,7 @@ def type_of(hint: Any) -> DataType:
         TypeError: it cannot be stored, or has personal fields.
     """
     try:
-        return DataType(hint)
+        return _remembered(hint)
     except TypeError as error:
         if "personal fields" not in str(error):
             raise

@@ -22,6 +22,7 @@ from calliope.domain.workflows.storage.reading import Stream, all_records, apply
 from calliope.domain.workflows.worker.parts import Shift
 from calliope.domain.workflows.worker.steps import work_for
 from calliope.errors import ExpectedVersionError
+from calliope.runtime.background_tasks import single_error
 from calliope.runtime.waking import Signal
 
 _logger = logging.getLogger("calliope.domain.workflows")
@@ -78,7 +79,7 @@ class Loaded:
         """Run the workflow until it waits, is parked, has ended, or belongs to another worker."""
         self.planner.begin(has_claim=has_claim)
         try:
-            with caused_by(self._start):
+            with caused_by(self._start), single_error():
                 async with anyio.create_task_group() as tasks:
                     while await self._turn(tasks):
                         pass

@@ -58,10 +58,10 @@ class Client:
             person = checked_id("person", str(person) if isinstance(person, int) else person, STREAM_ID_BYTES_MAX)
         # A repetition must not make a new key for a person who was forgotten meanwhile.
         if person is None or await self._journal.store.stream(self._streams.prefix + workflow_id) is None:
+            write = partial(self._write_start, workflow_id, name, forms, person)
             with suppress(StreamKindError):  # it was started before the program had a home
-                if await self._journal.store.tail.setbacks.retry(
-                    partial(self._write_start, workflow_id, name, forms, person)
-                ):
+                # A setback may take the key of a waiting start.
+                if await (write() if person is None else self._journal.store.tail.setbacks.retry(write)):
                     return True
         if not await self._is_same(
             (await self._streams.summary(workflow_id, is_brief=True)).start, name, forms, person

@@ -40,6 +40,7 @@ class Plan:
         begun: the calls whose work begins. Each must be reported to `finished`.
         wake_at: when to ask again, even if nothing happens.
         has_more: whether to ask again at once.
+        is_sole: whether the function waits for nothing but the one call of `begun`. No news can matter until it ends.
     """
 
     events: list[WorkerEvent] = field(default_factory=list)
@@ -48,6 +49,7 @@ class Plan:
     begun: list[Call] = field(default_factory=list)
     wake_at: int | None = None
     has_more: bool = False
+    is_sole: bool = False
 
 
 class Planner:
@@ -152,7 +154,8 @@ class Planner:
         if not (begun or self._running or has_more):
             return self._leave(self._leaving(min(dues, default=None)))
         wake_at = min([due for due in dues if due > now], default=None)
-        return Plan(self._with_claim(), None, interrupted, begun, wake_at, has_more)
+        is_sole = len(begun) == len(replay.open) == 1
+        return Plan(self._with_claim(), None, interrupted, begun, wake_at, has_more, is_sole)
 
     def _leaving(self, due: int | None) -> Leaving:
         replay, history = self._replay, self._history

@@ -45,18 +45,22 @@ class Signature:
 
     def stored_arguments(self, arguments: Sequence[Any]) -> list[Stored]:
         """Return the stored form of arguments; raise `TypeError` or `EventEncodingError` if they do not fit."""
-        self._bound(arguments)
+        self._check_count(arguments)
         return list(map(stored, arguments, self._each_type()))
 
     def arguments_of(self, forms: Sequence[Stored]) -> list[Any]:
         """Return stored arguments; raise `TypeError` or `ValueError` if they do not fit any more."""
-        self._bound(forms)
+        self._check_count(forms)
         return list(map(value_of, forms, self._each_type()))
 
     def with_defaults(self, arguments: Sequence[Any]) -> tuple[Any, ...]:
         """Return arguments together with the defaults of the remaining parameters."""
         (bound := self._bound(arguments)).apply_defaults()
         return bound.args
+
+    def _check_count(self, arguments: Sequence[Any]) -> None:
+        if len(arguments) != len(self._types):  # the usual case needs no binding, which is slow
+            self._bound(arguments)
 
     def _bound(self, arguments: Sequence[Any]) -> inspect.BoundArguments:
         try:

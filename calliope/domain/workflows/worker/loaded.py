@@ -5,13 +5,12 @@ from contextlib import suppress
 from functools import partial
 
 import anyio
-from anyio.abc import TaskGroup
 from anyio.lowlevel import checkpoint
 
 from calliope.context import caused_by
 from calliope.domain.errors import HomeError
 from calliope.domain.workflows.core.calls import Call
-from calliope.domain.workflows.core.history import History
+from calliope.domain.workflows.core.history import History, Summary
 from calliope.domain.workflows.core.planner import Plan, Planner
 from calliope.domain.workflows.core.replay import Replay
 from calliope.domain.workflows.errors import UnknownWorkflowError
@@ -59,10 +58,20 @@ class Loaded:
             raise HomeError(f"another home has taken over the workflows {shift.parts.streams.name!r}")
         return cls(workflow_id, stream, kept[0], history, shift)
 
-    def wake(self, version: int = 0) -> None:
-        """Plan again. `version` is one that the stream is known to have."""
-        self._heard = max(self._heard, version)
+    def wake(self) -> None:
+        """Plan again, because a time has come."""
         self._changed.set()
+
+    def hear(self, summary: Summary | None, *, is_erased: bool) -> None:
+        """Take note of what the board says; None: it has ended. The next plan reads what is new."""
+        version = self.history.version + 1 if summary is None else summary.version
+        is_news = version > self.history.version
+        if is_erased or (is_news and (summary is None or summary.owner != self._shift.worker)):
+            for scope in self._scopes.values():  # no outcome of these steps could be stored
+                scope.cancel()
+        if is_news or is_erased:
+            self._heard = max(self._heard, version)
+            self._changed.set()
 
     async def read_news(self) -> bool:
         """Read what was added to the stream. Return False if that is more than news, so that all must be read again."""
@@ -78,42 +87,49 @@ class Loaded:
     async def work(self, *, has_claim: bool) -> None:
         """Run the workflow until it waits, is parked, has ended, or belongs to another worker."""
         self.planner.begin(has_claim=has_claim)
-        try:
-            with caused_by(self._start), single_error():
-                async with anyio.create_task_group() as tasks:
-                    while await self._turn(tasks):
-                        pass
-                    tasks.cancel_scope.cancel()
-        finally:
-            self._shift.timers.discard(self._id)
+        with caused_by(self._start):
+            while (plan := await self._stored_plan()) is not None and plan.is_sole:  # the usual case needs no task
+                await self._do(plan.begun[0], self._scope_for(plan.begun[0]))
+            if plan is not None:
+                await self._work_at_once(plan)
 
     def close(self) -> None:
         """Unload the function."""
         self._replay.close()
 
-    async def _turn(self, tasks: TaskGroup) -> bool:
-        """Carry out one plan, and wait for a reason to make the next. Return whether the workflow stays."""
-        if self._heard > self.history.version and not await self.read_news():
-            return False
-        plan = await self._shift.outages.through(self._plan, ends_outage=False)
-        try:
-            await self._store(plan)
-        except ExpectedVersionError as error:
-            self.is_outdated = error.actual < self.history.version  # retention has deleted it
-            return not self.is_outdated and await self.read_news()
-        self.planner.stored(plan)
-        if plan.leaving is not None:
-            return False
-        for call_id in plan.interrupted & self._scopes.keys():
-            self._scopes[call_id].cancel()
-        for call in plan.begun:
-            self._scopes[call.id] = anyio.CancelScope()
-            tasks.start_soon(self._do, call)
-        if plan.wake_at is not None:
-            self._shift.timers.discard(self._id)  # this frees the memory of earlier times
-            self._shift.timers.put(self._id, plan.wake_at)
-        await (checkpoint() if plan.has_more else self._changed.wait())
-        return True
+    async def _work_at_once(self, first: Plan) -> None:
+        """Do what `work` does, with a task for each step."""
+        plan: Plan | None = first
+        timers = self._shift.timers
+        with single_error():
+            async with anyio.create_task_group() as tasks:
+                while plan is not None:
+                    for call_id in plan.interrupted & self._scopes.keys():
+                        self._scopes[call_id].cancel()
+                    for call in plan.begun:
+                        tasks.start_soon(self._do, call, self._scope_for(call))
+                    if plan.wake_at is not None:
+                        timers.put(self._id, plan.wake_at)
+                    await (checkpoint() if plan.has_more else self._changed.wait())
+                    timers.discard(self._id)
+                    plan = await self._stored_plan()
+                tasks.cancel_scope.cancel()
+
+    async def _stored_plan(self) -> Plan | None:
+        """Return the next plan when its events are durable; None if the workflow leaves this worker."""
+        while self._heard <= self.history.version or await self.read_news():
+            plan = await self._shift.outages.through(self._plan, ends_outage=False)
+            try:
+                await self._store(plan)
+            except ExpectedVersionError as error:
+                self._heard = error.actual
+                if error.actual > self.history.version:
+                    continue
+                self.is_outdated = True  # another worker has ended it, and retention has deleted it
+                return None
+            self.planner.stored(plan)
+            return plan if plan.leaving is None else None
+        return None
 
     async def _plan(self) -> Plan:
         await self._keys.fetch()
@@ -143,9 +159,13 @@ class Loaded:
                 signal = Signalled("", end.data, parts.wall_clock(), self._id)
                 await parts.streams.add(parent, summary, signal, f"child {self._id}")
 
-    async def _do(self, call: Call) -> None:
+    def _scope_for(self, call: Call) -> anyio.CancelScope:
+        scope = self._scopes[call.id] = anyio.CancelScope()
+        return scope
+
+    async def _do(self, call: Call, scope: anyio.CancelScope) -> None:
         end = None
-        with self._scopes[call.id]:
+        with scope:
             end = await work_for(call, self._id, self.history, self._shift)
         del self._scopes[call.id]
         self.planner.finished(call, end)

@@ -18,7 +18,7 @@ from calliope.domain.reacting.owner_watch import LOOK_SECONDS, OwnerWatch, renew
 from calliope.domain.reacting.parked import Parked, parked_unread
 from calliope.domain.reacting.workers import last_renewal_of_member
 from calliope.domain.workflows.core.board import Board
-from calliope.domain.workflows.events import Change, Ended, News
+from calliope.domain.workflows.events import Change, News
 from calliope.domain.workflows.storage.reading import read_summary
 from calliope.domain.workflows.worker.parts import Shift
 from calliope.events.recorded_event import RecordedEvent
@@ -84,7 +84,7 @@ class Watch:
                     watch.silence.own_renewals += 1
             await self._crew.look()
 
-    async def watch_erasures(self, erasures: Erasures, wake_all: Callable[[], None]) -> None:
+    async def watch_erasures(self, erasures: Erasures) -> None:
         """Find the workflows whose person is forgotten. One that waits for a signal would never notice."""
         board = self.board
         while True:
@@ -94,7 +94,6 @@ class Watch:
             board.erased |= {
                 workflow_id for workflow_id, key_id in keys.items() if key_id not in left and workflow_id in board.open
             }
-            wake_all()
             await self._consider_all(board.erased)
             await erasures.wait(count)
 
@@ -123,11 +122,10 @@ class Watch:
         for record in records:
             workflow_id, change = record.stream_id.removeprefix(self._streams.prefix), record.data
             changed[workflow_id] = None
-            is_fork = record.is_concurrent and not isinstance(change, News)
-            if is_fork or not self.board.note(
-                workflow_id, change, record.sequence_number, is_replicated=record.is_replicated
-            ):
-                (unknown.add if is_fork or not isinstance(change, Ended) else unknown.discard)(workflow_id)
+            number, is_replicated = record.sequence_number, record.is_replicated
+            is_fork = record.is_concurrent and not isinstance(change, News)  # the whole stream shows whether it counts
+            if is_fork or not self.board.note(workflow_id, change, number, is_replicated=is_replicated):
+                unknown.add(workflow_id)
         await self._read(unknown)
         for workflow_id in changed:
             self._consider(workflow_id)

@@ -1,7 +1,7 @@
 """`Worker`: runs those workflows of one name that are ready, and that it has room for.
 
-A worker that starts a workflow claims it with the same write. Any other ready workflow goes to the worker that has it
-in memory, or to the first of the crew; the others help a moment later. A waiting workflow takes no room and no task.
+A worker that starts a workflow claims it with the same write. It learns of all others from its board (`watching.py`),
+and takes them in turn (`ready.py`). A waiting workflow takes no room and no task.
 """
 
 from collections import OrderedDict
@@ -12,13 +12,13 @@ from functools import partial
 import anyio
 from anyio.abc import TaskGroup
 
-from calliope.domain.reacting.agenda import Agenda
-from calliope.domain.reacting.crew import STEP_SECONDS, Crew
+from calliope.domain.reacting.crew import Crew
 from calliope.domain.reacting.stop import Stop
 from calliope.domain.workflows.core.history import History, Summary
 from calliope.domain.workflows.events import Started
 from calliope.domain.workflows.worker.loaded import Loaded
 from calliope.domain.workflows.worker.parts import Parts, Shift
+from calliope.domain.workflows.worker.ready import ReadyQueue, serve
 from calliope.domain.workflows.worker.watching import Watch
 from calliope.runtime.activity import counted
 from calliope.runtime.background_tasks import single_error
@@ -26,8 +26,6 @@ from calliope.runtime.waking import Changes, Signal
 
 LOADED_MAX = 1_000
 """How many waiting workflows stay in memory, so that their next signal needs no replay."""
-
-_DUE_AT_ONCE = 256
 
 
 @dataclass(slots=True)
@@ -56,17 +54,15 @@ class Worker:
 
     def __init__(self, parts: Parts, crew: Crew, term: int, stop: Stop) -> None:
         self.tried = Changes()
-        self._parts, self._crew, self._stop = parts, crew, stop
+        self._parts, self._stop = parts, stop
         self._shift = Shift(parts, crew.member, term, stop, self.start)
         self._watch = Watch(self._shift, crew, self._consider)
         self._board = self._watch.board
         self._seats: dict[str, Seat] = {}
         self._seated: list[str] = []  # these have a seat, but no task yet
-        self._ready = OrderedDict[str, None]()
         self._idle = OrderedDict[str, Loaded]()
-        self._dues = Agenda[str](parts.wall_clock, parts.clock)
-        self._left_to_others = Agenda[str](parts.wall_clock, parts.clock)
         self._dispatch = Signal()
+        self._ready = ReadyQueue(parts, crew, self._dispatch.set)
         self._has_ended = False
 
     async def run(self, renew: Callable[[], Awaitable[bool]]) -> None:
@@ -76,9 +72,9 @@ class Worker:
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(self._watch.follow, partial(self._begin_watching, tasks))
                     tasks.start_soon(self._watch.watch_owners, renew, lambda: self._seats)
-                    tasks.start_soon(_serve, self._dues, self._consider)
-                    tasks.start_soon(_serve, self._left_to_others, partial(self._consider, is_late=True))
-                    tasks.start_soon(_serve, self._shift.timers, self._wake)
+                    tasks.start_soon(serve, self._ready.dues, self._consider)
+                    tasks.start_soon(serve, self._ready.left_to_others, self._ready.add)
+                    tasks.start_soon(serve, self._shift.timers, self._wake)
                     await self._dispatch_all(tasks)
                     tasks.cancel_scope.cancel()
         finally:
@@ -91,10 +87,10 @@ class Worker:
 
     async def start(self, workflow_id: str, start: Started, is_replicated: bool) -> bool:  # noqa: FBT001 - see `Shift.start`
         """Store the start of a workflow, and claim it if there is room. Return False if the workflow exists."""
-        streams, history = self._parts.streams, History(start, is_replicated=is_replicated)
+        streams, can_run = self._parts.streams, self._parts.can_run(Summary(start, is_replicated=is_replicated))
         has_room = len(self._seats) + len(self._ready) < self._parts.parallelism and not self._stop.requested
         is_known = workflow_id in self._seats or workflow_id in self._board.open
-        if is_known or self._has_ended or not has_room or not self._parts.can_run(history):
+        if is_known or self._has_ended or not has_room or not can_run:
             return await streams.start(workflow_id, start, is_replicated=is_replicated) is not None
         start = replace(start, worker=self._shift.worker)
         seat = self._seats[workflow_id] = Seat(is_replicated)
@@ -126,13 +122,12 @@ class Worker:
     def _begin_watching(self, tasks: TaskGroup) -> None:
         self._watch.busy.set()
         if (erasures := self._parts.streams.journal.erasures) is not None:
-            watch = partial(self._watch.watch_erasures, erasures, self._wake_all)
-            tasks.start_soon(self._shift.outages.through, watch)
+            tasks.start_soon(self._shift.outages.through, partial(self._watch.watch_erasures, erasures))
 
     async def _dispatch_all(self, tasks: TaskGroup) -> None:
         while not self._stop.requested or self._seats:
             while self._ready and len(self._seats) < self._parts.parallelism and not self._stop.requested:
-                workflow_id, _ = self._ready.popitem(last=False)
+                workflow_id = self._ready.pop()
                 if workflow_id not in self._seats and self._board.due(workflow_id) is not None:
                     self._seats[workflow_id] = Seat(
                         self._board.open[workflow_id].is_replicated, self._idle.pop(workflow_id, None)
@@ -191,56 +186,22 @@ class Worker:
         self.tried.announce()
         self._dispatch.set()
 
-    def _consider(self, workflow_id: str, *, is_late: bool = False) -> None:
-        """Act on what the board says of a workflow. `is_late`: the others of the crew have had their time."""
-        summary = self._board.open.get(workflow_id)
+    def _consider(self, workflow_id: str) -> None:
+        """Act on what the board says of a workflow."""
+        board, summary = self._board, self._board.open.get(workflow_id)
         if (seat := self._seats.get(workflow_id)) is not None:
-            if seat.loaded is not None and (summary is None or summary.version > seat.loaded.history.version):
-                seat.loaded.wake(seat.loaded.history.version + 1 if summary is None else summary.version)
-            return
-        if summary is None and workflow_id in self._idle:
-            self._idle.pop(workflow_id).close()
-        is_stale = (
-            summary is not None
-            and workflow_id in self._idle
-            and self._idle[workflow_id].history.version > summary.version
-        )
-        due, now = (
-            self._board.due(workflow_id) if self._watch.is_current and not is_stale else None,
-            self._parts.wall_clock(),
-        )
-        self._dues.discard(workflow_id)
-        if due is None or due > now:
-            self._ready.pop(workflow_id, None)
-            self._left_to_others.discard(workflow_id)
-            if due is not None:
-                self._dues.put(workflow_id, due)
-        elif is_late or not (steps := self._steps_behind(workflow_id)):
-            self._ready[workflow_id] = None
-            self._dispatch.set()
-        elif workflow_id not in self._left_to_others and workflow_id not in self._ready:
-            self._left_to_others.put(workflow_id, now + round(steps * STEP_SECONDS * 1_000_000))
-
-    def _steps_behind(self, workflow_id: str) -> float:
-        """Return for how many steps to leave a ready workflow to the others of the crew."""
-        summary = self._board.open[workflow_id]
-        is_own = (
-            workflow_id in self._idle
-            or summary.owner == self._shift.worker
-            or self._board.may_mend(workflow_id, summary)
-        )
-        return 0 if is_own else self._crew.steps(workflow_id)
+            if seat.loaded is not None:
+                seat.loaded.hear(summary, is_erased=workflow_id in board.erased)
+        elif summary is None:
+            self._ready.offer(workflow_id, None, is_own=False)
+            if workflow_id in self._idle:
+                self._idle.pop(workflow_id).close()
+        elif self._watch.is_current:
+            idle = self._idle.get(workflow_id)
+            is_own = idle is not None or summary.owner == self._shift.worker or board.may_mend(workflow_id, summary)
+            is_behind = idle is not None and idle.history.version > summary.version  # it has yet to show the release
+            self._ready.offer(workflow_id, None if is_behind else board.due(workflow_id), is_own=is_own)
 
     def _wake(self, workflow_id: str) -> None:
         if (seat := self._seats.get(workflow_id)) is not None and seat.loaded is not None:
             seat.loaded.wake()
-
-    def _wake_all(self) -> None:
-        for workflow_id in self._seats:
-            self._wake(workflow_id)
-
-
-async def _serve(agenda: Agenda[str], act: Callable[[str], None]) -> None:
-    while True:
-        for workflow_id in await agenda.next_due(_DUE_AT_ONCE):
-            act(workflow_id)

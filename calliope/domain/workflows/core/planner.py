@@ -9,7 +9,7 @@ them; only its last event is decided anew.
 from collections import deque
 from dataclasses import dataclass, field
 
-from calliope.domain.reacting.parked import in_words, traceback_of
+from calliope.domain.reacting.parked import in_words, storable, traceback_of
 from calliope.domain.workflows.core.calls import Call
 from calliope.domain.workflows.core.replay import Cipher, Erased, LostKeyError, Replay
 from calliope.domain.workflows.core.retries import Answer, Failure, Retries
@@ -26,6 +26,8 @@ COMMIT_OUTCOMES_MAX = 64
 
 REPLAY_OUTCOMES_MAX = 256
 """How many outcomes are replayed before other tasks may run. A worker whose event loop is blocked counts as lost."""
+
+_REASON_CHARACTERS = 1_000  # it shares its event with a rejection of any size
 
 
 @dataclass(slots=True)
@@ -162,8 +164,8 @@ class Planner:
         if (error := replay.error) is not None:
             return self._parked_by(error)
         if (end := replay.end) is not None:
-            reason = "" if end.error is None else in_words(self._hide(end.error))
-            return Ended(end.state, self._cipher.sealed(end.data), history.unread, reason[:1_000])
+            reason = "" if end.error is None else storable(in_words(self._hide(end.error)), _REASON_CHARACTERS)
+            return Ended(end.state, self._cipher.sealed(end.data), history.unread, reason)
         if history.losses >= LOSSES_MAX:
             reason = f"its worker was lost {LOSSES_MAX} times during one step, which may be the cause. Retry it"
             return WorkflowParked(None, history.unread, reason, attempts=LOSSES_MAX)

@@ -6,12 +6,9 @@ shares. So this reads what the function calls by name, and the helpers that it c
 of an argument or a local variable.
 """
 
-import os
 import random
-import secrets
+import re
 import sys
-import time
-import uuid
 from collections.abc import Callable
 from datetime import date
 from functools import reduce
@@ -20,12 +17,16 @@ from typing import Any
 
 import anyio
 
-from calliope.domain.identity import Identifier, uuid7
+from calliope.domain.identity import Identifier
 from calliope.domain.workflows.safeguards.foreign_waits import ONLY_THE_RUN
 from calliope.runtime.functions.reader import Use, functions_behind, uses_from
 
-_CLOCKS = (time.time, time.time_ns, time.monotonic, time.monotonic_ns, time.perf_counter, time.perf_counter_ns)
-_CHANCE = (os.urandom, uuid.uuid1, uuid.uuid4, uuid.uuid6, uuid.uuid7, uuid7)
+_UNSTABLE = re.compile(
+    r"time\.(time|monotonic|perf_counter)(_ns)?|(posix|nt)\.urandom|uuid\.uuid[1467]|secrets\.\w+"
+    r"|calliope\.domain\.identity\.uuid7"
+)
+"""The module and name of each function. A test may have replaced the objects."""
+
 _CLOCKS_OF_DATES = ("now", "utcnow", "today")
 _EVENT_LOOPS = ("asyncio", "_asyncio", "anyio", "trio")
 _LOGGERS = ("logging", "structlog", "loguru")
@@ -56,13 +57,13 @@ def _is_helper(use: Use) -> bool:
 
 
 def _is_unstable(value: Any) -> bool:
-    if type(value) not in (FunctionType, BuiltinFunctionType, MethodType):  # other objects may have any `__eq__`
+    if type(value) not in (FunctionType, BuiltinFunctionType, MethodType):  # a proxy must not be woken
         return False
+    name = getattr(value, "__name__", "")
     if isinstance(holder := getattr(value, "__self__", None), type):
-        is_clock = issubclass(holder, date) and value.__name__ in _CLOCKS_OF_DATES
-        return is_clock or (issubclass(holder, Identifier) and value.__name__ == "new")
-    is_secret = _package_of(value) == secrets.__name__
-    return isinstance(holder, random.Random) or is_secret or value in _CLOCKS or value in _CHANCE
+        is_clock = issubclass(holder, date) and name in _CLOCKS_OF_DATES
+        return is_clock or (issubclass(holder, Identifier) and name == "new")
+    return isinstance(holder, random.Random) or bool(_UNSTABLE.fullmatch(f"{getattr(value, '__module__', '')}.{name}"))
 
 
 def _package_of(value: Any) -> str:

@@ -52,7 +52,7 @@ class WorkflowStreams:
             )
         return summary
 
-    def append(
+    def write(
         self, stream: Stream, events: Sequence[WorkflowEvent], event_id: str, **options: Any
     ) -> Awaitable[PersistReply[WorkflowEvent]]:
         """Store events. The options are those of `persist`."""
@@ -68,7 +68,7 @@ class WorkflowStreams:
         events: list[WorkflowEvent] = [start, Requested("cancel")] if is_cancelled else [start]
         metadata = stamp(start, term) if is_replicated and start.worker else None
         # The id also becomes the `causation_id` of all that the steps write, so it differs between workflows.
-        first = (await self.append(stream, events, derived_id(stream.stream_id), metadata=metadata)).records[0]
+        first = (await self.write(stream, events, derived_id(stream.stream_id), metadata=metadata)).records[0]
         return first if first.data == start else None
 
     async def add(self, workflow_id: str, summary: Summary, news: WorkflowEvent, event_id: str) -> bool:
@@ -80,7 +80,7 @@ class WorkflowStreams:
             history = await read_history(self.journal, self.prefix + workflow_id)
             return history is not None and event_id in history.signal_ids
         stream = self.stream(workflow_id, is_replicated=summary.is_replicated)
-        before = (await self.append(stream, [news], event_id)).sequence_number - 1
+        before = (await self.write(stream, [news], event_id)).sequence_number - 1
         if before <= summary.version:
             return True
         return not any(isinstance(each, Ended) for each in await stream.query(summary.version, before).run_collect())
@@ -96,7 +96,7 @@ class WorkflowStreams:
             stream, version = self.stream(workflow_id, is_replicated=summary.is_replicated), summary.version
             try:
                 event_id = derived_id(what, self.journal.id, version)
-                await self.append(stream, [Requested(what)], event_id, expected_version=version)
+                await self.write(stream, [Requested(what)], event_id, expected_version=version)
             except ExpectedVersionError:
                 continue  # a worker may have mended it
             return True

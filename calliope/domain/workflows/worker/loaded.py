@@ -141,13 +141,13 @@ class Loaded:
             return
         if isinstance(plan.leaving, Ended) and plan.leaving.state != "erased" and history.start.parent is not None:
             await shift.outages.through(partial(self._tell, history.start.parent, plan.leaving))
-        append = partial(
-            shift.parts.streams.append,
+        write = partial(
+            shift.parts.streams.write,
             *(self._stream, plan.events, f"{shift.worker}:{history.version}"),
             expected_version=history.version,
             metadata=stamp(history.start, shift.term) if history.is_replicated else None,
         )
-        await shift.outages.through(append)
+        await shift.outages.through(write)
         if isinstance(plan.leaving, WorkflowParked):
             _logger.error("workflow %r is parked: %s", self._id, plan.leaving.error)
 

@@ -1,7 +1,7 @@
 """Random workflows on two workers that are stopped, killed and frozen, while a client cancels and signals.
 
-A *steady* workflow must give the result of an undisturbed run. The result of a *wild* one depends on races, timeouts and
-cancellations. But each of its steps gets all that it has seen so far, so any difference on replay parks it.
+A *steady* workflow must give the result of an undisturbed run. The result of a *wild* one depends on races, timeouts
+and cancellations. But each of its steps gets all that it has seen so far, so any difference on replay parks it.
 """
 
 import asyncio

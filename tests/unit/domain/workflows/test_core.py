@@ -1,6 +1,6 @@
 """The pure core: what is stored in which commit, and what a replay makes of it."""
 
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -243,6 +243,33 @@ def test_a_cancellation_lets_a_step_finish_and_never_skips_a_finally_block(desk,
         at.finish(done[-1])
 
     assert (done, at.leaving.state) == (steps, "cancelled")
+
+
+@asynccontextmanager
+async def locked(run):
+    await run.step(do, "lock")
+    try:
+        yield
+    finally:
+        await run.step(do, "unlock")
+
+
+async def with_lock(run: WorkflowRun) -> None:
+    async with locked(run):
+        await run.step(do, "work")
+    await run.step(do, "report")
+
+
+def test_a_context_manager_cleans_up_after_a_cancellation_but_not_when_it_is_unloaded(desk):
+    first = desk(with_lock)
+    first.finish("lock")
+    first.replay.close()
+
+    second = desk(with_lock, stream=first.stream, worker="b")
+    second.cancel()
+    second.finish("work")
+    second.finish("unlock")
+    assert (first.replay.error, second.leaving.state) == (None, "cancelled")
 
 
 async def with_deadline(run: WorkflowRun) -> str:

@@ -39,6 +39,7 @@ async def heal(network, *nodes):
 
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
+@pytest.mark.slow
 class TestTwoSites:
     async def test_a_site_that_is_cut_off_starts_and_signals_and_the_home_runs_each_once(self, sites):
         network, a, b = sites

@@ -38,12 +38,12 @@ def forget_last_outcome(monkeypatch):
 
 
 def let_a_replaced_worker_write(monkeypatch):
-    append = WorkflowStreams.append
+    write = WorkflowStreams.write
 
     def unchecked(streams, stream, events, event_id, expected_version=None, **options):
-        return append(streams, stream, events, event_id, **options)
+        return write(streams, stream, events, event_id, **options)
 
-    monkeypatch.setattr(WorkflowStreams, "append", unchecked)
+    monkeypatch.setattr(WorkflowStreams, "write", unchecked)
 
 
 @pytest.mark.parametrize("plant", [forget_last_outcome, let_a_replaced_worker_write])

@@ -3,6 +3,7 @@
 import ast
 import asyncio
 import logging
+import os
 import random
 import secrets
 import time
@@ -15,7 +16,7 @@ from textwrap import indent
 import anyio
 import pytest
 
-from calliope.domain import Identifier, WorkflowRun, in_thread
+from calliope.domain import Identifier, WorkflowRun, in_thread, uuid7
 from calliope.domain.workflows.safeguards.clean_up import final_lines, is_cleaning_up
 from calliope.domain.workflows.safeguards.unstable_calls import check_calls
 from tests.unit.domain.workflows.shops import do, effects, reaches, shop_on, single
@@ -105,6 +106,8 @@ def stamp():
         lambda: random.random(),
         lambda: secrets.token_hex(),
         lambda: OrderId.new(),
+        lambda: os.urandom(1),
+        lambda: uuid7(),
         lambda: [stamp() for _ in range(2)],
     ],
 )

@@ -9,7 +9,7 @@ from functools import partial
 
 from crdts import LWWMap, ORMap
 from replication import VersionToken
-from tests.growth import age, bystanders, clusters, crowds, memory, stored, values, viewers
+from tests.growth import age, bystanders, clusters, crowds, memory, stored, values, viewers, workflows
 from tests.growth.parts import Added, Rare, drain
 from tests.growth.rows import LINEAR, Row
 
@@ -68,6 +68,7 @@ ROWS = [
     Row("crowd/sync", crowds.syncing_crowd, (10, 100), (30, 300)),
     Row("crowd/records", crowds.record_crowd, None, (50, 500)),
     Row("crowd/timers", crowds.timer_crowd, SMALL, (100, 2_000)),
+    Row("crowd/workflows", workflows.workflow_crowd, SMALL, (100, 2_000)),
     Row("crowd/viewers", viewers.board_viewers, (1, 50), (1, 50), {"move a card": 4.0}),  # each has a socket
     Row("stored/prefixes", stored.prefixes, (100, 2_000), LARGE),
     Row("stored/streams", stored.stored_streams, None, LARGE),
@@ -81,6 +82,9 @@ ROWS = [
     Row("stored/jobs", stored.stored_jobs, (30, 300), (300, 3_000), READS_ALL),
     Row("stored/open sagas", partial(stored.stored_sagas, False), None, (200, 2_000), READS_ALL),
     Row("stored/parked events", partial(stored.stored_sagas, True), (25, 250), USUAL, READS_ALL),
+    Row("stored/ended workflows", partial(workflows.stored_workflows, False), (30, 300), (1_000, 20_000)),
+    Row("stored/open workflows", partial(workflows.stored_workflows, True), None, (200, 2_000), READS_ALL),
+    Row("value/workflow", workflows.long_workflow, SMALL, (100, 5_000)),
     Row("value/ORMap", partial(values.large_value, ORMap, values.count_in), (50, 500), (100, 10_000)),
     Row("value/LWWMap", partial(values.large_value, LWWMap, values.assign_in), (50, 1_000), (100, 10_000)),
     Row("value/typed elements", values.followed_typed_elements, (70, 280), (100, 2_000)),

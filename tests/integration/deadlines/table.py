@@ -9,13 +9,14 @@ import anyio
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from calliope import Journal, Query
-from calliope.domain import AtLeastOnce, Decider, InMemory, JournalOffsets, Outbox, Projection, Repository
+from calliope.domain import AtLeastOnce, Decider, InMemory, JournalOffsets, Outbox, Projection, Repository, Workflows
 from crdts import GCounter, ORMap
 from replication import Node, Settings
 from replication.operation.sync_status import LAST_SYNCED
 from replication.transports.memory import MemoryNetwork
 from tests.helpers.waiting import until
 from tests.integration.deadlines.outages import Row, Trial
+from tests.unit.domain.workflows.shops import Packed, order, reaches, shop_on
 from tests.unit.personal.people import ADA, Registered
 
 ROWS: list[Row] = []
@@ -157,6 +158,50 @@ async def _(trial: Trial) -> None:
         await payments(journal).persist(Paid(2))
         await projection.catch_up()
         assert seen == [1, 2]
+
+
+def of_workflow(name: str, roles: str, call: Callable[[Workflows, str | None], Awaitable[object]], state: str) -> None:
+    """Add a row for a call that gets a person if there are keys. Workflow "1" waits for a worker, and "2" is new."""
+
+    @row(f"{name} of a workflow", roles)
+    async def _(trial: Trial) -> None:
+        person = trial.keys and "ada"
+        async with trial.journal() as journal:
+            await shop_on(journal).start("1", order, "lamp", person=person)
+        async with trial.journal() as journal:
+            await trial.cancelled(partial(call, shop := shop_on(journal), person))
+            await call(shop, person)
+            async with shop.running():
+                assert (await reaches(shop, "1", state)).unread_signals == 0
+
+
+of_workflow("start", BOTH, lambda shop, person: shop.start("2", order, "desk", person=person), "waiting")
+of_workflow("signal", BOTH, lambda shop, _: shop.signal("1", Packed(), signal_id=ONCE), "succeeded")
+of_workflow("cancel", "journal", lambda shop, _: shop.cancel("1"), "cancelled")
+of_workflow("status", BOTH, lambda shop, _: shop.all().run_collect(), "waiting")
+
+
+@row("result of a workflow", BOTH)
+async def _(trial: Trial) -> None:
+    async with trial.journal() as journal:
+        await (shop := shop_on(journal)).start("1", order, "lamp", person=trial.keys and "ada")
+        await shop.signal("1", Packed())
+        await trial.cancelled(partial(shop.result, "1"))
+        async with shop.running():
+            await shop.result("1")
+
+
+@row("a worker of workflows", "keys")  # like every worker, it waits for the journal to save its position
+async def _(trial: Trial) -> None:
+    async with trial.journal() as journal:
+        async with trial.deadline(), (shop := shop_on(journal)).running():
+            await shop.start("1", order, "lamp", person="ada")
+            await reaches(shop, "1", "waiting")
+            await trial.outage()
+            await shop.result("1")
+        async with shop.running():
+            await shop.signal("1", Packed())
+            await shop.result("1")
 
 
 @row("add_async", "keys", needs_asyncio=True)

@@ -95,7 +95,7 @@ class Client:
         summary = summary or await self._journal.store.tail.setbacks.restart(partial(self._ended, workflow_id))
         name, end = summary.start.function, summary.end
         if function is not None and self._functions.by_name.get(name) != function:
-            raise TypeError(f"workflow {workflow_id!r} runs {name!r}, and not {function.__qualname__}")
+            raise TypeError(f"workflow {workflow_id!r} runs {name!r}, and not {self._functions.name_of(function)!r}")
         await (keys := Keys(self._journal, summary.start.key_id)).fetch()
         with suppress(Erased):
             if end is not None and end.state != "erased":

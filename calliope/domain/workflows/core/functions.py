@@ -51,7 +51,8 @@ class Functions:
 
     def why_no_step(self, function: Any) -> str | None:
         """Return why something cannot be a step; None if it can."""
-        outer, inside, name = getattr(function, "__qualname__", "<lambda>").rpartition(".<locals>.")
+        title = getattr(function, "__qualname__", None) or getattr(function, "__name__", "<lambda>")
+        outer, inside, name = title.rpartition(".<locals>.")
         if name == "<lambda>" or (inside and not self._replayed.isdisjoint(_enclosing(outer))):
             # A replay would neither compare the variables that it reads, nor repeat what it writes to them.
             return (

@@ -1,18 +1,16 @@
-"""Notices that a function uses the event loop while it runs.
+"""Notices that a function uses the event loop while it runs, and keeps it away from the worker's own task.
 
 What the loop decides is not stored, so a replay would decide otherwise. A wait on the loop shows in what the function
-yields. But `asyncio.timeout` and `create_task` yield nothing, and a library may catch any error. So asyncio finds a
-stand-in for its loop, which reports each use before it raises. trio has no loop to replace; there a timeout shows in
-the deadline of the task.
+yields. But a timeout or a task group yields nothing at first, and a library may catch any error. Worse, their cancel
+scopes would attach to the worker's task, and end the worker. So the function finds stand-ins for asyncio's loop and for
+the current task, which report each use before they raise.
 """
 
 import asyncio
 from collections.abc import Callable
 from typing import Any
 
-import anyio
-
-from calliope.runtime.which_loop import in_trio
+from calliope.runtime.which_loop import in_trio, loaded_trio
 
 ONLY_THE_RUN = (
     "A workflow can await only the methods of its run: step, sleep, receive, child, gather and race. Do all else in a"
@@ -20,6 +18,7 @@ ONLY_THE_RUN = (
 )
 
 _Loop: Any = asyncio.AbstractEventLoop  # the stand-in implements none of its methods, and asyncio demands this base
+_asyncio: Any = asyncio  # its functions for other event loops and tasks are documented, but begin with an underscore
 
 
 class NoEventLoop(_Loop):  # type: ignore[misc]
@@ -31,21 +30,60 @@ class NoEventLoop(_Loop):  # type: ignore[misc]
 
     def __init__(self, refuse: Callable[[str], Exception]) -> None:
         self._refuse = refuse
+        self._task = _AsyncioTask()
 
     def run(self, work: Callable[[], None]) -> None:
-        """Call a function in place of the running loop."""
-        deadline = anyio.current_effective_deadline() if in_trio() else None
-        loop = asyncio._get_running_loop()  # noqa: SLF001 - documented, for other event loops
-        asyncio._set_running_loop(self)  # noqa: SLF001 - likewise
+        """Call a function in place of the running loop and task."""
+        if not in_trio():
+            return self._hide_asyncio(work)
+        running = loaded_trio()._core._run.GLOBAL_RUN_CONTEXT  # noqa: SLF001 - trio has no public way
+        task, running.task = running.task, _TrioTask(self._used)
+        try:
+            return self._hide_asyncio(work)
+        finally:
+            running.task = task
+
+    def _hide_asyncio(self, work: Callable[[], None]) -> None:
+        loop = _asyncio._get_running_loop()  # noqa: SLF001
+        task = None if loop is None else asyncio.current_task(loop)
+        _switch(loop, task, self, self._task)
         try:
             work()
         finally:
-            asyncio._set_running_loop(loop)  # noqa: SLF001 - likewise
-        if deadline is not None and deadline != anyio.current_effective_deadline():
-            self._refuse(f"the function uses a cancel scope. {ONLY_THE_RUN}")
+            _switch(self, self._task, loop, task)
 
     def _used(self, *_: Any, **__: Any) -> Any:
         raise self._refuse(f"the function uses the event loop. {ONLY_THE_RUN}")
 
     time = create_task = create_future = call_soon = call_at = call_later = run_in_executor = _used
     get_debug = get_task_factory = getaddrinfo = create_connection = subprocess_exec = subprocess_shell = _used
+
+
+def _switch(loop: object, task: object, new_loop: object, new_task: object) -> None:
+    if task is not None:
+        _asyncio._leave_task(loop, task)  # noqa: SLF001
+    _asyncio._set_running_loop(new_loop)  # noqa: SLF001
+    if new_task is not None:
+        _asyncio._enter_task(new_loop, new_task)  # noqa: SLF001
+
+
+class _AsyncioTask:
+    """What asyncio and anyio ask of a task before they use its loop, and what a log record asks."""
+
+    def get_name(self) -> str:
+        return "workflow"
+
+    def cancelling(self) -> int:
+        return 0
+
+
+class _TrioTask:
+    """trio has no loop, but each of its scopes and waits looks into the current task."""
+
+    name = "workflow"
+
+    def __init__(self, used: Callable[[], Any]) -> None:
+        self._used = used
+
+    def __getattr__(self, name: str) -> Any:
+        return self._used()

@@ -8,7 +8,7 @@ import random
 import secrets
 import time
 import uuid
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import UTC, date, datetime, timedelta
 from itertools import product
 from textwrap import indent
@@ -147,12 +147,31 @@ class Library:
         with anyio.fail_after(60):
             await run.step(do, "late")
 
+    async def group(self, run):
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(anyio.sleep, 0)
+            await run.sleep(timedelta(seconds=1))
+
+    async def asyncio_group(self, run):
+        async with asyncio.TaskGroup() as tasks:
+            with closing(run.sleep(timedelta(seconds=1))) as sleep:
+                tasks.create_task(sleep)
+
+    async def asyncio_timeout(self, run):
+        async with asyncio.timeout(60):
+            await run.step(do, "late")
+
+    async def thread(self, run):
+        await anyio.to_thread.run_sync(int)
+
     async def log(self, run):
         _logger.warning("a log record asks for the current task")
 
 
 @pytest.mark.anyio
-@pytest.mark.parametrize("method", ["sleep", "checkpoint", "timeout"])
+@pytest.mark.parametrize(
+    "method", ["sleep", "checkpoint", "timeout", "group", "thread", "asyncio_group", "asyncio_timeout"]
+)
 async def test_a_hidden_use_of_the_event_loop_parks_the_workflow_and_harms_no_other(memory_journal, method):
     async def hiding(run: WorkflowRun, method: str) -> None:
         with suppress(Exception):

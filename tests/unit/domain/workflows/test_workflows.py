@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import anyio
@@ -294,6 +295,20 @@ async def test_a_result_that_is_too_large_parks_its_workflow_and_is_not_paid_aga
         with pytest.raises(WorkflowParkedError, match="pass its id"):
             await shop.execute("1", large, VALUE_BYTES_MAX)
     assert effects == ["fetch"] * 2
+
+
+async def test_methods_are_workflows_and_steps_and_a_test_can_mock_a_step(memory_journal):
+    class Shop:
+        async def charge(self, amount: Decimal) -> Receipt:
+            return Receipt(amount)
+
+        async def order(self, run: WorkflowRun, amount: Decimal) -> tuple[Receipt, str]:
+            return await run.gather(run.step(self.charge, amount), run.step(mail, "thanks"))
+
+    mail, shop = AsyncMock(return_value="sent"), Shop()
+    async with (workflows := Workflows(memory_journal, "shop", {"order": shop.order})).running():
+        assert await workflows.execute("1", shop.order, Decimal(2)) == (Receipt(Decimal(2)), "sent")
+    mail.assert_awaited_once_with("thanks")
 
 
 WRONG = {

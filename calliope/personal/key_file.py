@@ -24,6 +24,7 @@ import apsw
 from calliope.errors import JournalBusyError, KeyStoreError
 from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key, forked_error
 from calliope.runtime.forks import fork_count
+from calliope.stores.files import exists
 from calliope.stores.sqlite.connection import leave_log_alone
 from calliope.stores.sqlite.errors import disk_advice
 from calliope.stores.sqlite.files.inherited import new_connection
@@ -82,7 +83,7 @@ class KeyFile:
         self._file: OpenFile | None = None
         self._key_count = self._destroyed_count = self._rewrites = 0
         self._stamp: tuple[object, ...] = ()
-        if self._shown != ":memory:" and not Path(path).exists():
+        if self._shown != ":memory:" and not _is_there(Path(path)):
             if not create:
                 raise KeyStoreError(f"there is no key store {self._shown}")
             _make_private(Path(path))
@@ -322,6 +323,13 @@ class KeyFile:
             raise JournalBusyError(f"another process used {self._shown} for too long") from error
         except apsw.Error as error:
             raise KeyStoreError(f"the keys in {self._shown} cannot be used: {error}{disk_advice(error)}") from error
+
+
+def _is_there(path: Path) -> bool:
+    try:
+        return exists(path)
+    except OSError as error:
+        raise KeyStoreError(f"{path} cannot be opened for keys: {error}") from error
 
 
 def _make_private(path: Path) -> None:

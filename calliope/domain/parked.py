@@ -1,4 +1,4 @@
-"""`ParkedEvents`: every event that projections, process managers and receptors of a journal could not handle.
+"""`ParkedEvents`: every event that followers of a journal could not handle, and every parked workflow.
 
     parked = ParkedEvents(journal)
     for each in await parked.all():
@@ -20,13 +20,14 @@ from calliope.domain.reacting.foreign_events import own_stream
 from calliope.domain.reacting.parked import Parked
 from calliope.domain.reacting.partitions import Divisions
 from calliope.domain.receptors.events import ReceptorEvent, ReceptorParked
+from calliope.domain.workflows.operating import decide_parked, parked_workflows
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
 from calliope.stores.tail import Tail
 
 
 class ParkedEvents:
-    """The dead letter queue: lists, retries and skips parked events and parked commands.
+    """The dead letter queue: lists, retries and skips parked events, commands and workflows.
 
     Args:
         journal: the journal. It must be open whenever this is used.
@@ -48,19 +49,23 @@ class ParkedEvents:
                 found |= {(follower, at): replace(each, follower=follower) for at, each in log.parked.items()}
         parked = list(found.values())
         parked += [former async for former in self._former_commands(known)]
+        parked += [each async for each in parked_workflows(self._journal)]
         return sorted(parked, key=lambda each: (each.position, each.follower))
 
     async def retry(self, parked: Parked) -> None:
-        """Let the follower handle an event or deliver a command again.
+        """Let the follower handle an event or deliver a command again, or let a workflow go on.
 
         Raises:
             ValueError: it is no longer parked.
         """
+        if parked.follower.startswith("workflow:"):
+            return await decide_parked(self._journal, parked, "retry")
         for log in await self._logs_with(parked):
             await log.retry(parked.position)
+        return None
 
     async def skip(self, parked: Parked) -> None:
-        """Skip an event or a command forever: no worker tries it again.
+        """Skip an event or a command forever: no worker tries it again. A workflow ends as failed.
 
         If a worker is in an attempt, this waits a few seconds for the outcome. If that worker was killed on another
         machine, it waits for 15 seconds.
@@ -68,8 +73,11 @@ class ParkedEvents:
         Raises:
             ValueError: it is no longer parked, or an attempt goes on; nothing was skipped.
         """
+        if parked.follower.startswith("workflow:"):
+            return await decide_parked(self._journal, parked, "skip")
         for log in await self._logs_with(parked):
             await log.skip(parked.position)
+        return None
 
     async def _logs_with(self, parked: Parked) -> list[FollowerLog]:
         """Return the logs in which an event is parked; otherwise one that refuses the decision."""

@@ -19,10 +19,16 @@ ANY_NAME = re.compile("|".join(NAMES.values()))
 
 USES = {
     "reference counts": {"calliope.domain.unshared", "crdts.elements.copies", "crdts.elements.thawed"},
-    "frames": {"calliope.stores.postgres.client.outages", "calliope.web.hypercorn", "crdts.elements.numbering"},
+    "frames": {
+        "calliope.domain.workflows.safeguards.clean_up",  # only its frame shows where a coroutine waits
+        "calliope.stores.postgres.client.outages",
+        "calliope.web.hypercorn",
+        "crdts.elements.numbering",
+    },
     "bytecode": {
         "calliope.runtime.functions.bytecode",  # the one module that reads the functions of a program for all checks
         "calliope.web.hypercorn",
+        "calliope.domain.workflows.safeguards.clean_up",  # the table of exception handlers shows `finally` blocks
         "crdts.elements.numbering",
         "crdts.support.shortening",
     },

@@ -36,6 +36,8 @@ from calliope.domain import (
     Send,
     SqlView,
     Timers,
+    WorkflowRun,
+    Workflows,
 )
 from calliope.domain.outbox.table import Table
 from calliope.personal.postgres_keys import PostgresKeys
@@ -463,11 +465,25 @@ async def receptor(journal: Journal, call: Callable[[int], None]) -> Receptor:
     )
 
 
+async def workflows(journal: Journal, call: Callable[[int], None]) -> Workflows:
+    async def ship(number: int) -> None:
+        call(number)
+
+    async def order(run: WorkflowRun) -> None:
+        for number in (1, 2):
+            await run.step(ship, number)
+
+    orders = Workflows(journal, "orders", {"order": order})
+    await orders.start("1", order)
+    return orders
+
+
 BOTH_AGAIN = ["other 1", "other 2", "thawed 1"]
 takeover("the turn of a projection with AtLeastOnce", mails, BOTH_AGAIN)
 takeover("partitions", partial(mails, partitions=4), BOTH_AGAIN)
 takeover("the run of a job", jobs, ["other 1", "thawed 1"], is_in_ci=True)
 takeover("a process of a process manager", processes, BOTH_AGAIN)
+takeover("a workflow", workflows, BOTH_AGAIN)
 takeover("the turn of a receptor", receptor, BOTH_AGAIN)
 
 

@@ -81,9 +81,10 @@ class RemoteReplica:
         self._ready = _Call()
         self._calls: dict[int, _Call] = {}
         self._last_number = 0
+        self._is_severed = False
 
     async def start(self, tasks: TaskGroup, listen: str = "127.0.0.1:0", peers: Sequence[str] = ()) -> None:
-        """Start the process and wait until its node is open.
+        """Start the process and wait until its node is open. A network that was cut stays cut.
 
         Raises:
             ReplicaGoneError: the node could not be opened; the error gives the reason.
@@ -92,6 +93,7 @@ class RemoteReplica:
         self.status = {**self.status, "connected": []}
         command = [sys.executable, "-m", "examples.demo.replica_process", self.journal, self.replica_id]
         command += [self._cluster, "--listen", listen, *[f"--peer={peer}" for peer in peers]]
+        command += ["--severed"] if self._is_severed else []
         with _appending(self._errors) as errors:
             self._process = await anyio.open_process(
                 command, stdin=PIPE, stdout=PIPE, stderr=errors, cwd=ROOT, start_new_session=True
@@ -103,7 +105,7 @@ class RemoteReplica:
         if "failed" in self._ready.answer:
             raise ReplicaGoneError(f"{self.replica_id} did not start: {self._ready.answer['failed']}")
         self.address = self._ready.answer["ready"]
-        self.state = "up"
+        self.state = "severed" if self._is_severed else "up"
 
     async def ask(self, do: str, **arguments: Any) -> Any:
         """Send a command and return the answer.
@@ -138,12 +140,12 @@ class RemoteReplica:
     async def sever(self) -> None:
         """Disconnect the replica from the network."""
         await self.ask("sever")
-        self.state = "severed"
+        self.state, self._is_severed = "severed", True
 
     async def mend(self) -> None:
         """Connect the replica with the network again."""
         await self.ask("mend")
-        self.state = "up"
+        self.state, self._is_severed = "up", False
 
     async def kill(self) -> None:
         """Kill the process with SIGKILL and wait until it has ended."""

@@ -33,7 +33,9 @@ STATUS_SECONDS = 0.2
 
 async def serve(options: argparse.Namespace) -> None:
     """Run a replica until standard input closes."""
-    transport = SeverableTransport(options.replica_id, cluster=options.cluster, listen=options.listen)
+    transport = SeverableTransport(
+        options.replica_id, cluster=options.cluster, listen=options.listen, is_severed=options.severed
+    )
     node = Node(
         Journal.open(options.journal),
         transport,
@@ -100,6 +102,7 @@ def main() -> int:
     parser.add_argument("cluster")
     parser.add_argument("--listen", default="127.0.0.1:0")
     parser.add_argument("--peer", action="append", default=[])
+    parser.add_argument("--severed", action="store_true")
     failed = False
     try:
         anyio.run(serve, parser.parse_args())

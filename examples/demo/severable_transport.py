@@ -16,18 +16,19 @@ class SeverableTransport:
         replica_id: the id of this replica.
         cluster: the name of the cluster.
         listen: "host:port". Port 0 selects a free port, which stays the same after a cut.
+        is_severed: whether it is cut from the start.
 
     Attributes:
         address: the address on which it listens when it is not cut.
     """
 
-    def __init__(self, replica_id: str, *, cluster: str, listen: str) -> None:
+    def __init__(self, replica_id: str, *, cluster: str, listen: str, is_severed: bool = False) -> None:
         self.address = ""
         self._replica_id = replica_id
         self._cluster = cluster
         self._accept: Accept
         self._inner = self._made(listen)
-        self._is_severed = False
+        self._is_severed = is_severed
 
     @property
     def refusals(self) -> int:
@@ -39,6 +40,8 @@ class SeverableTransport:
         self._accept = accept
         await self._inner.start(accept)
         self.address = self._inner.address
+        if self._is_severed:  # it has listened only to get its port
+            await self.sever()
 
     async def connect(self, address: str) -> Connection:
         """Connect to an address. This fails at once while the network is cut.

@@ -71,3 +71,21 @@ def test_a_user_cuts_off_one_replica_and_kills_another(url):
         expect(page.get_by_role("alert")).to_have_count(0)
         page.route("**/ui/data/replicas", lambda route: None)  # a server that hangs
         expect(page.get_by_role("alert")).to_contain_text("may be out of date")
+
+
+def test_a_cut_outlasts_a_restart_and_writes_on_both_sides_are_marked(url):
+    with opened_page(url, PATIENCE_SECONDS) as page:
+        berlin, lisbon = (page.get_by_role("region", name=name) for name in ("berlin", "lisbon"))
+        deliveries = page.get_by_role("list", name="Latest deliveries").get_by_role("listitem")
+        berlin.get_by_role("button", name="Add one").click()
+        expect(deliveries).to_have_count(2)
+        expect(deliveries.filter(has_text="concurrent")).to_have_count(0)
+        for button in ("Cut its network", "Kill it", "Start it again"):
+            lisbon.get_by_role("button", name=button).click()
+        expect(lisbon).to_contain_text("cut off")
+        for replica in (berlin, lisbon):
+            replica.get_by_role("button", name="Add one").click()
+            expect(replica.locator("strong")).to_have_text("2")
+        lisbon.get_by_role("button", name="Connect it again").click()
+        expect(lisbon.locator("strong")).to_have_text("3")
+        expect(deliveries.filter(has_text="concurrent").first).to_be_visible()

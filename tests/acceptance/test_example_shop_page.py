@@ -66,7 +66,8 @@ def test_a_phone_shows_a_readable_page_with_its_local_time(shop):
         "timezone_id": "Asia/Tokyo",
     }
     with opened_page(shop.addresses["headquarters"], HUNG_SECONDS, **phone) as page:
-        place(page, "Edsger")
+        place(page, name := "Edsger" + "W" * 44)
+        expect(page.locator("#orders")).to_contain_text(name)
         shows(page, "invoicing", "amount", "188.30")
         invoice = page.request.get(f"{shop.addresses['invoicing']}/invoices/invoice-{page.url.partition('#')[2]}")
         due = datetime.fromisoformat(invoice.json()["pay_until"]).astimezone(timezone(timedelta(hours=9)))

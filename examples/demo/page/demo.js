@@ -62,8 +62,8 @@ const ended = ({ name, is_changing: isChanging }) => html`<p class="quiet">Its p
 const card = (replica, running) => html`<section class="card ${replica.state}" aria-label=${replica.name}>
   <h2>${replica.name} ${pill(...STATES[replica.state])}</h2>${runs(replica) ? controls(replica, running) : ended(replica)}</section>`;
 
-const delivery = ({ from, to, writer, count }) =>
-  html`<li><span>${from} → ${to}</span> <span class="quiet">${counted(count, "operation")}${writer === from ? "" : ` of ${writer}`}</span></li>`;
+const delivery = ({ from, to, writer, count, isConcurrent }) =>
+  html`<li><span>${from} → ${to} ${isConcurrent ? pill("warn", "concurrent") : nothing}</span> <span class="quiet">${counted(count, "operation")}${writer === from ? "" : ` of ${writer}`}</span></li>`;
 
 function verdict(running) {
   if (!running.length) return ["bad", "No replica runs."];

@@ -34,16 +34,24 @@ export const network = (replicas) => html`<svg class="network" viewBox="0 0 420 
   ${replicas.flatMap((one, index) => replicas.slice(index + 1).map((other) => link(one, other)))}
   <g id="travelling"></g>${replicas.map(node)}</svg>`;
 
+const lacksSome = (one, other) => Object.entries(other).some(([writer, count]) => count > (one[writer] ?? 0));
+
+/** Two version vectors are concurrent if each has operations that the other lacks. */
+const areConcurrent = (one, other) => lacksSome(one, other) && lacksSome(other, one);
+
 /**
  * Return the operations that replicas have received between two reports, from the growth of their version vectors.
  * They came from their writer, or from the third replica if the receiver has no connection with the writer.
+ * A delivery is concurrent if the writer and the receiver each had operations that the other had not seen.
  */
 export function deliveries(before, now) {
+  const operationsOf = (replica) => before.find(({ name }) => name === replica)?.operations;
   return now.flatMap((receiver) => {
-    const had = before.find(({ name }) => name === receiver.name)?.operations;
+    const had = operationsOf(receiver.name);
     return Object.entries(had ? receiver.operations : {})
       .map(([writer, count]) => ({ writer, to: receiver.name, count: count - (had[writer] ?? 0) }))
       .filter(({ writer, to, count }) => writer !== to && count > 0)
+      .map((each) => ({ ...each, isConcurrent: areConcurrent(had, operationsOf(each.writer) ?? {}) }))
       .map((each) => ({ ...each, from: receiver.connected.includes(each.writer) ? each.writer : receiver.connected[0] ?? each.writer }));
   });
 }

@@ -43,7 +43,8 @@ export async function allEvents(parameters, page) {
   const query = { ...asked, prefix: "", stream: asked.prefix, since: utc(asked.since), until: utc(asked.until, MINUTE_MILLISECONDS) };
   const answer = await ask("/ui/data/events", { ...query, widen: 1 });
   const older = new URLSearchParams({ ...asked, before: answer.next });
-  const none = answer.next ? "No matching event was found so far. Choose Older events to continue the search." : "No event matches.";
+  const none = query.since && query.until && new Date(query.since) >= new Date(query.until) ? "From is later than Until, so no event can match."
+    : answer.next ? "No matching event was found so far. Choose Older events to continue the search." : "No event matches.";
   return html`<h1>Events</h1>
     <form @submit=${searched}>
       ${FIELDS.map(([name, label, type]) => html`<label>${label}<input name=${name} type=${type} value=${asked[name] ?? ""}></label>`)}

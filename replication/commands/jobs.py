@@ -29,6 +29,7 @@ from calliope.inspection.jobs import (
     run_now,
     timers_of,
 )
+from calliope.inspection.stalled_jobs import Stall, stalls_of
 from calliope.journal import Journal
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from replication.commands.journals import chosen, existing, journal_option
@@ -81,7 +82,7 @@ def show_jobs(
     cancelled: str | None = None,
     cancelled_timer: str | None = None,
 ) -> None:
-    """List the jobs of JOURNAL that run or will run, each with its next run."""
+    """List the jobs of JOURNAL that run or will run, each with its next run, or why it makes no progress."""
     options: dict[str, tuple[str | None, Callable[[str, Journal], Awaitable[None]]]] = {
         "--run": (started, _run),
         "--retry": (retried, partial(_retry, planned)),
@@ -106,7 +107,10 @@ async def _within(opened: Journal, action: Callable[[Journal], Awaitable[None]])
 async def _show(shown: str, form: str, journal: Journal) -> None:
     encode = msgspec.json.encode
     if shown == "jobs":
-        Listing("job", ("job", "task", "state"), _cells, _as_json, form).show(await jobs_of(journal, complete=True))
+        jobs = await jobs_of(journal, complete=True)
+        stalls = {(each.scheduler, each.job_id): each for each in await stalls_of(journal, jobs)}
+        rows = [(each, stalls.get((each.scheduler, each.job.job_id))) for each in jobs]
+        Listing("job", ("job", "task", "state"), _cells, _as_json, form).show(rows)
     elif shown == "runs":
         runs = await latest_runs(journal, all_failures=True)
         Listing("run", ("job", "ended", "outcome"), _run_cells, encode, form).show(runs)
@@ -177,9 +181,13 @@ def _splits(kind: str, name: str) -> Iterator[tuple[str, str]]:
         yield set_name, own_id
 
 
-def _cells(known: KnownJob) -> list[str]:
+def _cells(row: tuple[KnownJob, Stall | None]) -> list[str]:
+    known, stall = row
     job = known.job
-    if job.running is not None:
+    if stall is not None:
+        last = "" if stall.error is None else f", the last with {printable(stall.error)}"
+        state = f"{stall.state}{last}; due {stall.since.isoformat()}"
+    elif job.running is not None:
         state = f"runs since {job.running.isoformat()}"
     elif job.problem is not None:
         state = f"does not run: {job.problem}"
@@ -202,7 +210,8 @@ def _timer_cells(timer: KnownTimer) -> list[str]:
     return [f"{printable(timer.name)}:{printable(timer.timer_id)}", f"due {timer.due.isoformat()}"]
 
 
-def _as_json(known: KnownJob) -> str:
+def _as_json(row: tuple[KnownJob, Stall | None]) -> str:
+    known, stall = row
     job = known.job
     shown: dict[str, Any] = {
         "scheduler": known.scheduler,
@@ -214,5 +223,6 @@ def _as_json(known: KnownJob) -> str:
         "failed": job.failed,
         "error": job.error,
         "problem": job.problem,
+        "stall": stall,
     }
     return msgspec.json.encode(shown).decode()

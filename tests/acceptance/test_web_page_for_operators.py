@@ -5,7 +5,7 @@ import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field
-from datetime import UTC, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import anyio
@@ -19,6 +19,7 @@ from calliope.domain import (
     Every,
     InMemory,
     JournalOffsets,
+    Once,
     Process,
     ProcessManager,
     Projection,
@@ -27,6 +28,7 @@ from calliope.domain import (
     SetDeadline,
     SqlView,
 )
+from calliope.domain.jobs import unknown_tasks
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.server import Tokens, serving_journal
 from tests.acceptance.browser import expect, opened_page, selected_text
@@ -159,7 +161,7 @@ def test_a_slow_double_click_selects_nothing(site, page, control):
 
 
 @pytest.mark.parametrize("target", ["at least once", "own engine"])
-def test_a_refused_rebuild_leaves_no_trace(site, page, target, tmp_path):
+def test_a_refused_rebuild_shows_its_reason_and_does_not_count_as_stuck(site, page, target, tmp_path):
     view: Any = AtLeastOnce([], JournalOffsets(site.journal))
     if target == "own engine":
         engine = create_async_engine(f"sqlite+aiosqlite:///{tmp_path / 'view.db'}")
@@ -173,12 +175,12 @@ def test_a_refused_rebuild_leaves_no_trace(site, page, target, tmp_path):
     row = page.get_by_role("row", name="mails")
     row.get_by_role("button", name="Rebuild").click()
     expect(page.get_by_role("status")).to_contain_text("The rebuild of mails was refused.")
-    expect(row).to_contain_text(re.compile("Running.*Refused: .*cannot be rebuilt", re.DOTALL))
+    expect(row).to_contain_text(re.compile("Running.*was refused: .*cannot be rebuilt", re.DOTALL))
     site.open("overview")
     expect(page.get_by_role("link", name="Stuck")).to_contain_text("Stuck 0")
     site.open("followers")
-    expect(row).to_contain_text("Running")
-    expect(row).not_to_contain_text(re.compile("Refused|failed|Rebuilt"))
+    expect(row).to_contain_text(re.compile("Running.*was refused: .*cannot be rebuilt", re.DOTALL))
+    expect(row).not_to_contain_text(re.compile("failed|Rebuilt"))
 
 
 def test_a_failed_rebuild_counts_as_stuck(site, page):
@@ -236,6 +238,45 @@ def test_a_job_counts_as_stuck_until_a_run_succeeds(site, page):
     expect(page.get_by_role("region", name="Failed jobs")).to_contain_text("OSError: <b>no printer</b>")
     has_printer.set()
     expect(row).to_contain_text("Running")
+
+
+def test_a_job_that_fails_at_each_attempt_is_stuck_before_its_run_has_failed(site, page):
+    async def send(run: Any) -> None:
+        if run.attempt == 3:
+            await anyio.sleep(PATIENCE_SECONDS)
+        raise OSError("<b>no printer</b>")
+
+    scheduler = Scheduler(site.journal, "office", {"send": send}, attempts=10, stop_seconds=0.01)
+    site.loop.call(scheduler.schedule, "report", "send", Once(datetime.now(UTC)))
+    site.run(scheduler.running())
+    site.open("overview")
+    stuck, state = page.get_by_role("link", name="Stuck"), "retrying, 2 attempts failed, the last with OSError: <b>no"
+    expect(stuck).to_contain_text("Stuck 1 1 retrying job")
+    expect(page.get_by_role("row", name="office Scheduler")).to_contain_text("1 retrying job")
+    stuck.click()
+    expect(page.get_by_role("region", name="Jobs without progress")).to_contain_text(state)
+    site.open("jobs")
+    expect(page.get_by_role("row", name="report")).to_contain_text(state)
+
+
+def test_a_job_whose_task_no_worker_knows_is_stuck(site, page, monkeypatch):
+    monkeypatch.setattr(unknown_tasks, "UNKNOWN_SECONDS", 0.0)
+    scheduler = Scheduler(site.journal, "office", {"send": anyio.sleep})
+    site.loop.call(scheduler.schedule, "report", "sned", Once(datetime.now(UTC)))
+    site.run(scheduler.running())
+    site.open("overview")
+    expect(page.get_by_role("link", name="Stuck")).to_contain_text("Stuck 1 1 job without a worker")
+    expect(page.get_by_role("row", name="office Scheduler")).to_contain_text("1 job without a worker")
+    site.open("jobs")
+    expect(page.get_by_role("row", name="report")).to_contain_text("overdue: no worker knows this task")
+
+
+def test_a_question_without_an_answer_gets_a_hint(site, page):
+    site.open("events?since=2030-01-02T00:00&until=2030-01-01T00:00")
+    expect(page.locator("main")).to_contain_text("From is later than Until")
+    site.open("replicas")
+    expect(page.locator("main")).to_contain_text("a journal without its node")
+    expect(page.get_by_role("alert")).to_have_count(0)
 
 
 @pytest.mark.parametrize("backlog", [0, 10_000])

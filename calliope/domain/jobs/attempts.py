@@ -66,8 +66,10 @@ class Attempts:
     chance: Callable[[], float]
     outages: Outages
 
-    async def outcome(self, function: JobFunction, run: JobRun) -> JobSucceeded | JobFailed:
-        """Try a run, and return the event that says how it ended."""
+    async def outcome(
+        self, function: JobFunction, run: JobRun, on_retry: Callable[[str], Awaitable[None]]
+    ) -> JobSucceeded | JobFailed:
+        """Try a run, and return the event that says how it ended. `on_retry` gets each error that does not end it."""
         database = Outages(f"job {run.job_id!r}", self.clock.sleep, self.chance, hide=self.outages.hide)
         while True:
             try:
@@ -83,6 +85,7 @@ class Attempts:
                 _logger.warning("job %r failed, attempt %d of %d", run.job_id, run.attempt, self.count, exc_info=error)
                 if run.attempt == self.count:
                     return JobFailed(run.job_id, run.planned, in_words(error), run.attempt)
+                await on_retry(in_words(error))
                 await self.clock.sleep(self.backoff.pause_seconds(run.attempt, self.chance()))
                 run = replace(run, attempt=run.attempt + 1)
             else:

@@ -90,18 +90,20 @@ class JobStarted:
 @event("calliope.job.renewed")
 @dataclass(frozen=True)
 class JobRenewed:
-    """A run continues, or another scheduler has started it again.
+    """A run continues, also after a failed attempt, or another scheduler has started it again.
 
     Attributes:
         job_id: the job.
         runner: the scheduler that runs it now.
         resumptions: how often the run has begun again, minus its clean stops; None: as before. So it is -1 while a run
             that was never killed waits after a clean stop.
+        error: the error of an attempt that has just failed, if the run is tried again.
     """
 
     job_id: str
     runner: str
     resumptions: int | None = None
+    error: str | None = None
 
 
 @event("calliope.job.succeeded")

@@ -30,12 +30,16 @@ class PastRun:
         call: the task and data with which it began; None if the events that were read do not show them.
         resumptions: how often it began again, minus its clean stops; at least -1.
         is_cancelled: whether `cancel` forbids that it begins again.
+        failed_attempts: how many attempts have failed and were followed by another, also before a resumption.
+        error: the error of the last such attempt, or None.
     """
 
     id: str = ""
     call: JobCall | None = None
     resumptions: int = 0
     is_cancelled: bool = False
+    failed_attempts: int = 0
+    error: str | None = None
 
 
 @dataclass(frozen=True)
@@ -83,6 +87,9 @@ class History:
                 self.failed = [each for each in self.failed if each.run.id != repeats.id]
             case JobRenewed(resumptions=int(resumptions)):
                 self.last.resumptions = resumptions
+            case JobRenewed(error=str(error)):
+                self.last.failed_attempts += 1
+                self.last.error = error
             case JobCancelled(ends_run=True):
                 self.last.is_cancelled = True
             case JobFailed():

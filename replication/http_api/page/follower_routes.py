@@ -1,6 +1,8 @@
 """`/ui/data/…`: what reacts to events, for the web page: parked events, processes, outboxes and jobs."""
 
+from collections import Counter
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -26,18 +28,25 @@ from calliope.inspection.jobs import (
 )
 from calliope.inspection.outboxes import outboxes_of
 from calliope.inspection.processes import PROCESSES_MAX, waiting_processes
+from calliope.inspection.stalled_jobs import Stall, all_stalls, stalls_of
 from calliope.runtime.instants import datetime_of
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.bodies import body_of
 from replication.http_api.cluster.erasures import unfinished
 from replication.http_api.node_key import NODE
+from replication.http_api.page.reuse import Reused
 from replication.http_api.page.settings import FAILING_COMMANDS, JOURNAL, LAG_SEARCH, SETTINGS, check_changes_allowed
 from replication.http_api.plain_values import as_json
 from replication.http_api.rights import MANAGE, READ_ALL, RIGHTS, needs
 
 PARKED_MAX = 50
 """How many parked events of one follower are sent. One fault can park thousands, each with its traceback."""
+
+STALLS_MAX = 50
+"""How many jobs without progress are sent for one scheduler."""
+
+STALLS = web.AppKey("stalls", Reused[list[Stall]])
 
 routes = web.RouteTableDef()
 
@@ -82,7 +91,9 @@ async def show_followers(request: web.Request) -> web.Response:
     found = await followers_of(journal, request.app[LAG_SEARCH])
     failures = await request.app[FAILING_COMMANDS].added_to([parked for each in found for parked in each.parked])
     failed_runs = await failing_jobs(journal)
-    followers = [_follower_as_json(each, failures, failed_runs) for each in found]
+    schedulers = [each.name for each in found if each.kind == "job"]
+    stalls = await request.app[STALLS].answer("", partial(all_stalls, journal, schedulers))
+    followers = [_follower_as_json(each, failures, failed_runs) | _stalls_as_json(each, stalls) for each in found]
     now = datetime_of(journal.now()).isoformat()  # the clock of the browser may be wrong
     erasures = msgspec.to_builtins(await unfinished(journal, request.app.get(NODE)))
     return answer({"head": await journal.head(), "now": now, "followers": followers, "erasures": erasures})
@@ -147,9 +158,14 @@ async def show_outboxes(request: web.Request) -> web.Response:
 async def show_jobs(request: web.Request) -> web.Response:
     """List the jobs that run or will run, the latest runs, and the timers that are set."""
     journal = request.app[JOURNAL]
+    jobs = await jobs_of(journal)
+    stalls = {(each.scheduler, each.job_id): each for each in await stalls_of(journal, jobs)}
     return answer(
         {
-            "jobs": [_job_as_json(each, await extra_runs_of(journal, each)) for each in await jobs_of(journal)],
+            "jobs": [
+                _job_as_json(each, await extra_runs_of(journal, each), stalls.get((each.scheduler, each.job.job_id)))
+                for each in jobs
+            ],
             "runs": msgspec.to_builtins(await latest_runs(journal)),
             "timers": msgspec.to_builtins(await timers_of(journal)),
             "limit": JOBS_MAX,
@@ -209,12 +225,17 @@ def _follower_as_json(follower: Follower, all_failures: list[Failure], failed_ru
     }
 
 
+def _stalls_as_json(follower: Follower, stalls: list[Stall]) -> dict[str, Any]:
+    own = [each for each in stalls if (follower.kind, follower.name) == ("job", each.scheduler)]
+    return {"stalled_jobs": msgspec.to_builtins(own[:STALLS_MAX]), "stall_counts": Counter(each.kind for each in own)}
+
+
 def _parked_as_json(parked: Parked) -> dict[str, Any]:
     shown = ("follower", "position", "event_type", "stream_id", "error", "traceback", "attempts", "is_retried")
     return {name: getattr(parked, name) for name in shown}
 
 
-def _job_as_json(known: KnownJob, extra_runs: ExtraRuns) -> dict[str, Any]:
+def _job_as_json(known: KnownJob, extra_runs: ExtraRuns, stall: Stall | None) -> dict[str, Any]:
     job = known.job
     return {
         "scheduler": known.scheduler,
@@ -228,5 +249,6 @@ def _job_as_json(known: KnownJob, extra_runs: ExtraRuns) -> dict[str, Any]:
         "error": job.error,
         "extra_runs": msgspec.to_builtins(extra_runs),
         "problem": job.problem,
+        "stall": msgspec.to_builtins(stall),
         "data": as_json(job.data),
     }

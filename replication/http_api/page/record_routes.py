@@ -3,13 +3,13 @@
 from contextlib import aclosing
 from typing import Any
 
-import anyio
 from aiohttp import web
 
-from calliope import Journal, Source
+from calliope import Source
 from replication.http_api.access import PAGE
 from replication.http_api.answers import answer, refusing
 from replication.http_api.keys.operations import shown_name
+from replication.http_api.page.reuse import Reused
 from replication.http_api.page.settings import JOURNAL
 from replication.http_api.pages import page
 from replication.http_api.parameters import check_parameters, key_prefix_in, limit_in, text_in
@@ -22,36 +22,9 @@ from replication.records.inspection.counts import KeyCounts, count_keys
 from replication.records.inspection.journal_keys import FoundKey, found_keys
 from replication.records.inspection.stored_fields import stored_fields
 
-MANY_KEYS = 1_000
-"""From this number of keys on, a count is used again …"""
-
-REUSE_FACTOR = 20
-"""… for this many times as long as it took."""
-
 routes = web.RouteTableDef()
 
-
-class Counting:
-    """Counts keys for one caller at a time, so that open pages take only a small part of a node's time."""
-
-    def __init__(self) -> None:
-        self._lock = anyio.Lock()
-        self._kept: dict[str, tuple[float, KeyCounts]] = {}
-
-    async def counts(self, journal: Journal, prefix: str) -> KeyCounts:
-        """Return the counts of the keys with a prefix."""
-        async with self._lock:
-            start = anyio.current_time()
-            self._kept = {name: kept for name, kept in self._kept.items() if kept[0] > start}
-            if prefix in self._kept:
-                return self._kept[prefix][1]
-            counts = await count_keys(journal, prefix)
-            if counts.total >= MANY_KEYS:
-                self._kept[prefix] = start + REUSE_FACTOR * (anyio.current_time() - start), counts
-            return counts
-
-
-COUNTING = web.AppKey("counting", Counting)
+COUNTS = web.AppKey("key_counts", Reused[KeyCounts])
 
 
 @routes.get(f"{PAGE}/data/collections")
@@ -59,7 +32,13 @@ COUNTING = web.AppKey("counting", Counting)
 async def show_counts(request: web.Request) -> web.Response:
     """Count the records of each collection, and the other keys."""
     check_parameters(request)
-    counts = await request.app[COUNTING].counts(request.app[JOURNAL], request[RIGHTS].prefix)
+    prefix = request[RIGHTS].prefix
+
+    async def count() -> tuple[KeyCounts, int]:
+        found = await count_keys(request.app[JOURNAL], prefix)
+        return found, found.total
+
+    counts = await request.app[COUNTS].answer(prefix, count)
     collections = [{"name": name, "records": count} for name, count in sorted(counts.collections.items())]
     return answer({"collections": collections, "keys": counts.keys, "document_keys": counts.document_keys})
 

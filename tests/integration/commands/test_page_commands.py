@@ -24,7 +24,7 @@ from calliope.domain import (
     Scheduler,
     Timers,
 )
-from calliope.domain.jobs.events import JobFailed
+from calliope.domain.jobs.events import JobFailed, JobRenewed, JobStarted
 from calliope.inspection import jobs
 from tests.integration.commands.invitations import calliope
 
@@ -82,6 +82,27 @@ def test_jobs_are_listed_and_started(party: Path) -> None:
         1,
         "calliope: there is no job 'office:weekly'; `calliope jobs` lists them\n",
     )
+
+
+def test_jobs_without_progress_are_shown_by_both_commands(party: Path) -> None:
+    long_ago = datetime(2020, 1, 1, tzinfo=UTC)
+
+    async def main() -> None:
+        async with Journal.open(party) as journal:
+            for job_id in ("late", "mail"):
+                await Scheduler(journal, "office", {}).schedule(job_id, "report", Once(long_ago))
+            await journal.event_stream("calliope:job:office:mail", JobStarted | JobRenewed).persist(
+                [JobStarted("mail", "run", long_ago, "me"), JobRenewed("mail", "me", error="OSError: \x1b[2J")]
+            )
+
+    anyio.run(main)
+    _, late, mail = calliope("jobs", party).stdout.splitlines()
+    assert "overdue: no worker runs its scheduler; due 2020-01-01" in late
+    assert "retrying, 1 attempt failed, the last with OSError" in mail
+    assert "\x1b" not in mail
+    listed = map(json.loads, calliope("jobs", party, "--format", "jsonl").stdout.splitlines())
+    assert [each["stall"] and each["stall"]["kind"] for each in listed] == [None, "overdue", "retrying"]
+    assert calliope("lag", party).stdout.splitlines()[1].endswith("retrying: 1 job  overdue: 1 job")
 
 
 def test_the_command_lists_and_starts_more_jobs_than_the_page_shows(

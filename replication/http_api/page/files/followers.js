@@ -9,8 +9,8 @@ import { NAMES, lag, named, state, workers } from "./standing.js";
 /** The parked events that the reader has retried. If one is parked and waits for no retry, its retry has failed. */
 const retried = new Set();
 
-/** The projections whose rebuild the page has seen requested, seen succeed, and seen refused. */
-const rebuilds = { awaited: new Set(), succeeded: new Set(), refused: new Set() };
+/** The projections whose rebuild the page has seen requested, and seen succeed. */
+const rebuilds = { awaited: new Set(), succeeded: new Set() };
 
 /** A command of a process gets a new position each time that it is parked. */
 const keyOf = (parked) => `${parked.first_position} ${parked.follower}`;
@@ -36,6 +36,7 @@ export async function followers(page) {
       ${parked.map((each) => parkedEvent(each, page, retriedBefore.has(keyOf(each))))}` : html`<p>No event is parked.</p>`}
     ${page.parked > parked.length ? html`<p>These are ${parked.length} of ${page.parked} parked events. <code>calliope parked</code> lists all.</p>` : nothing}
     ${failingJobs(found.flatMap((follower) => follower.failing_jobs))}
+    ${stalledJobs(found.flatMap((follower) => follower.stalled_jobs))}
     <h2>Progress</h2>
     ${table(
       [
@@ -45,7 +46,7 @@ export async function followers(page) {
         ["Lag", (each) => lag(each, now), "short"],
         ["Handled up to", (each) => (each.position === null ? "not saved yet" : `${each.position.toLocaleString()} of ${head.toLocaleString()}`)],
         ["Saved", (each) => time(each.saved)],
-        ...(page.about.allow_changes || found.some((each) => each.is_rebuild_requested || each.rebuild_error || each.disorder)
+        ...(page.about.allow_changes || found.some((each) => each.is_rebuild_requested || each.rebuild_error || each.rebuild_refusal || each.disorder)
           ? [["View", (each) => (each.kind === "projection" ? rebuilding(each, page) : "–")]] : []),
       ],
       found,
@@ -66,8 +67,7 @@ export async function askFollowers(page) {
   for (const { name, is_rebuild_requested: isRequested, rebuild_error: error, rebuild_refusal: refusal } of answer.followers.filter((each) => each.kind === "projection")) {
     if (isRequested) rebuilds.awaited.add(name);
     else if (awaitedBefore.has(name) && rebuilds.awaited.delete(name)) {
-      if (refusal) rebuilds.refused.add(name);
-      else if (!error) rebuilds.succeeded.add(name);
+      if (!refusal && !error) rebuilds.succeeded.add(name);
       page.announce(`The rebuild of ${name} ${refusal ? "was refused. Nothing was changed" : error ? "has failed" : "has finished"}.`);
     }
   }
@@ -103,6 +103,15 @@ function failingJobs(runs) {
     ${table([["Job", (run) => `${run.scheduler}: ${run.job_id}`], ["Ended", (run) => time(run.ended)], ["Error", (run) => run.error]], runs)}</section>`;
 }
 
+const stallText = ({ kind, state: text, error }) =>
+  html`<span class=${kind === "overdue" ? "warn" : "bad"}>${text}${error === null ? "" : `, the last with ${error}`}</span>`;
+
+function stalledJobs(stalls) {
+  if (!stalls.length) return nothing;
+  return html`<section aria-label="Jobs without progress"><h2>Jobs without progress</h2>
+    ${table([["Job", (each) => `${each.scheduler}: ${each.job_id}`], ["Due", (each) => time(each.since)], ["State", stallText]], stalls)}</section>`;
+}
+
 function rebuilding(projection, page) {
   if (projection.is_rebuild_requested) return "A rebuild is running, or starts with the program.";
   const rebuild = () => confirm(`Build the view of ${projection.name} again from its first event?`)
@@ -113,7 +122,7 @@ function rebuilding(projection, page) {
     });
   return html`${page.about.allow_changes ? actionButton("Rebuild", rebuild) : nothing}
     ${projection.rebuild_error ? html`<span class="bad">The last rebuild failed: ${projection.rebuild_error}</span>`
-      : projection.rebuild_refusal ? (rebuilds.refused.has(projection.name) ? html`<span class="quiet">Refused: ${projection.rebuild_refusal}</span>` : nothing)
+      : projection.rebuild_refusal ? html`<span class="quiet">The last rebuild was refused: ${projection.rebuild_refusal}</span>`
       : rebuilds.succeeded.has(projection.name) ? html`<span class="good">Rebuilt</span>` : nothing}
     ${projection.disorder ? html`<span class=${projection.stays_disordered ? "bad" : "warn"}>Wrong order: ${projection.disorder}.</span>` : nothing}`;
 }
@@ -150,6 +159,11 @@ function failures({ failed, error, extra_runs: extra }) {
   return failed + extra.failed ? html`<span class="bad">${failed + extra.failed}, ${last}</span>` : 0;
 }
 
+function nextRun({ stall, running, problem, next_run: next }) {
+  if (stall) return html`${stallText(stall)}<br><span class="quiet small">due ${time(stall.since)}</span>`;
+  return running ? html`runs since ${time(running)}` : problem ? html`<span class="bad">${problem}</span>` : time(next);
+}
+
 /** All jobs that run or will run, their latest runs, and the timers. */
 export async function jobs(page) {
   const [{ jobs: found, runs, timers, limit }, all] = await Promise.all([ask("/ui/data/jobs"), ask("/ui/data/followers")]);
@@ -166,7 +180,7 @@ export async function jobs(page) {
       [
         ["Job", (job) => html`<strong>${job.job_id}</strong><br><span class="quiet small">${job.scheduler}: ${job.task}</span>`, "title"],
         ["Schedule", (job) => job.schedule],
-        ["Next run", (job) => (job.running ? html`runs since ${time(job.running)}` : job.problem ? html`<span class="bad">${job.problem}</span>` : time(job.next_run))],
+        ["Next run", nextRun],
         ["Succeeded", (job) => job.succeeded + job.extra_runs.succeeded],
         ["Failed", failures],
         ...(page.about.allow_changes ? [["", (job) => actionButton("Run now", () => start(job))]] : []),

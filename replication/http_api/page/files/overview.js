@@ -6,7 +6,7 @@ import { askFollowers } from "./followers.js";
 import { outboxSection, parkedRows } from "./outboxes.js";
 import { counted, duration, table, tile } from "./parts.js";
 import { mentionOfKeys } from "./records.js";
-import { isStuck, lag, lags, named, state, waited, workers } from "./standing.js";
+import { isStuck, lag, lags, named, stalled, state, waited, workers } from "./standing.js";
 
 /** Return a rate in the smallest unit in which it is at least 1. It is that of the last sixth of the period. */
 function rateTile({ counts, seconds }) {
@@ -22,14 +22,17 @@ function tiles(activity, found, outboxes, now, page) {
   const stuck = found.filter(isStuck).length + page.failedErasures + outboxes.filter((each) => each.parked_count).length;
   const longest = Math.max(...lagging.map((each) => waited(each, now)));
   const unknown = found.filter((each) => each.kind === "projection" && !each.is_lag_known).length;
+  const stalledJobs = (kind) => found.reduce((sum, each) => sum + stalled(each, kind), 0);
   const reasons = [
     [page.parked, "parked event"],
     [parkedRows(outboxes), "parked outbox row"],
     [found.flatMap((each) => each.failing_jobs).length, "failed job"],
+    [stalledJobs("retrying"), "retrying job"],
     [found.filter((each) => each.rebuild_error).length, "failed rebuild"],
     [found.filter((each) => each.stays_disordered).length, "disordered view"],
     [page.failedErasures, "failed erasure"],
   ].filter(([count]) => count).map(([count, noun]) => counted(count, noun));
+  if (stalledJobs("unknown task")) reasons.push(`${counted(stalledJobs("unknown task"), "job")} without a worker`);
   if (outboxes.some((each) => each.parked_count === null)) reasons.push("outbox not checked");
   return html`<div class="tiles">
     ${activity.error ? tile("Events", "–", "cannot be counted", "", "#/events") : rateTile(activity)}
@@ -68,7 +71,7 @@ export async function overview(page) {
     ask("/ui/data/outboxes"),
   ]);
   const { followers: found, now } = answer;
-  const urgency = (each) => (isStuck(each) ? 0 : each.unserved ? 1 : lags(each, now) ? 2 : 3);
+  const urgency = (each) => (isStuck(each) ? 0 : each.unserved ? 1 : lags(each, now) || stalled(each, "overdue") ? 2 : 3);
   return html`<h1>Overview</h1>
     ${keys}
     ${tiles(activity, found, outboxes, now, page)}

@@ -1,7 +1,6 @@
 """`calliope jobs`: shows the jobs, runs or timers of a journal; starts, repeats or cancels one."""
 
-import re
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -15,7 +14,6 @@ from calliope.domain.jobs.job import Job
 from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.scheduler import Scheduler
 from calliope.domain.jobs.timers import Timers
-from calliope.domain.reacting.own_streams import NAME_BYTES_MAX, reserved_name
 from calliope.errors import CalliopeError
 from calliope.inspection.jobs import (
     EndedRun,
@@ -31,9 +29,9 @@ from calliope.inspection.jobs import (
 )
 from calliope.inspection.stalled_jobs import Stall, stalls_of
 from calliope.journal import Journal
-from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from replication.commands.journals import chosen, existing, journal_option
 from replication.commands.output import Listing, echo, format_option
+from replication.commands.own_ids import splits
 from replication.complaints import printable
 
 
@@ -155,7 +153,7 @@ async def _cancel(name: str, journal: Journal) -> None:
 
 
 async def _cancel_timer(name: str, journal: Journal) -> None:
-    for timers, timer_id in _splits("timer", name):
+    for timers, timer_id in splits("timer", name):
         if await Timers(journal, timers).cancel(timer_id):
             echo(f"{printable(name)} is cancelled")
             return
@@ -163,22 +161,10 @@ async def _cancel_timer(name: str, journal: Journal) -> None:
 
 
 async def _job_named(name: str, journal: Journal) -> tuple[str, Job]:
-    for scheduler, job_id in _splits("job", name):
+    for scheduler, job_id in splits("job", name):
         if (job := await Scheduler(journal, scheduler).job(job_id)) is not None:
             return scheduler, job
     raise CalliopeError(f"there is no job {name!r}; `calliope jobs` lists them")
-
-
-def _splits(kind: str, name: str) -> Iterator[tuple[str, str]]:
-    """Yield each way to read `SET:ID` that can name a job or a timer. Both parts may contain colons."""
-    for colon in re.finditer(":", name):
-        set_name, own_id = name[: colon.start()], name[colon.end() :]
-        try:
-            checked_text("name", set_name, NAME_BYTES_MAX)
-            checked_text("stream id", f"{reserved_name(kind, set_name)}:{own_id}", STREAM_ID_BYTES_MAX)
-        except ValueError:
-            continue
-        yield set_name, own_id
 
 
 def _cells(row: tuple[KnownJob, Stall | None]) -> list[str]:

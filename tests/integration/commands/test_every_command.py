@@ -51,6 +51,7 @@ USES = {
     "skip": "{} 1",
     "streams": "{}",
     "verify": "{}",
+    "workflows": "{}",
     "hub add-space": "other --data hub",
     "hub add-device": "acme bob --data hub",
     "hub revoke": "acme ana --data hub",
@@ -216,7 +217,7 @@ def test_a_terminal_shows_progress_and_a_closing_line(folder, name):
     assert re.search(r"\d:\d\d:\d\d", shown)
     assert closing or ran.out
     assert "\x1b" not in ran.out
-    if name in ("export", "jobs") or use(name) in HEADERS:
+    if name in ("export", "jobs", "workflows") or use(name) in HEADERS:
         assert re.fullmatch(r"\d+ [a-z ]+\n", closing)
 
 

@@ -42,7 +42,8 @@ def changes_option(command: F) -> F:
     return click.option(
         "--allow-changes",
         is_flag=True,
-        help="Let users of the web page retry and skip parked events, rebuild views and start jobs.",
+        help="Let users of the web page retry and skip parked events, rebuild views, start jobs, and retry and"
+        " cancel workflows.",
     )(command)
 
 

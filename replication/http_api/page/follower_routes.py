@@ -232,7 +232,7 @@ def _stalls_as_json(follower: Follower, stalls: list[Stall]) -> dict[str, Any]:
 
 def _parked_as_json(parked: Parked) -> dict[str, Any]:
     shown = ("follower", "position", "event_type", "stream_id", "error", "traceback", "attempts", "is_retried")
-    return {name: getattr(parked, name) for name in shown}
+    return {name: getattr(parked, name) for name in (*shown, "process_id")}
 
 
 def _job_as_json(known: KnownJob, extra_runs: ExtraRuns, stall: Stall | None) -> dict[str, Any]:

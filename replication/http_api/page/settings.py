@@ -9,6 +9,7 @@ from aiohttp import web
 from calliope.domain import Repository
 from calliope.inspection.failing_commands import FailingCommands
 from calliope.inspection.lag_search import LagSearch
+from calliope.inspection.open_workflows import OpenWorkflows
 from calliope.journal import Journal
 from replication.http_api.answers import RefusedRequestError
 
@@ -20,7 +21,8 @@ class PageSettings:
     """The settings of the web page.
 
     Attributes:
-        allow_changes: whether its users may retry and skip parked events, rebuild views and start jobs.
+        allow_changes: whether its users may retry and skip parked events, rebuild views, start jobs, and retry and
+            cancel workflows.
         aggregates: the page shows the state of these aggregates after each event.
         title: what the page calls the journal; by default its file, or its URL without a password.
         outboxes: the page shows the rows of these outboxes. Each is a database, as for `Outbox.relay`, and a table.
@@ -34,6 +36,7 @@ class PageSettings:
 
 FAILING_COMMANDS = web.AppKey("failing_commands", FailingCommands)
 JOURNAL = web.AppKey("journal", Journal)
+OPEN_WORKFLOWS = web.AppKey("open_workflows", OpenWorkflows)
 LAG_SEARCH = web.AppKey("lag_search", LagSearch)
 SETTINGS = web.AppKey("page_settings", PageSettings)
 

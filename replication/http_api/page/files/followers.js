@@ -5,6 +5,7 @@ import { ask, change } from "./data.js";
 import { outboxSection } from "./outboxes.js";
 import { actionButton, counted, eventLink, streamLink, table, time } from "./parts.js";
 import { NAMES, lag, named, state, workers } from "./standing.js";
+import { workflowLink } from "./workflows.js";
 
 /** The parked events that the reader has retried. If one is parked and waits for no retry, its retry has failed. */
 const retried = new Set();
@@ -137,15 +138,21 @@ function parkedEvent(parked, page, wasRetried) {
   const [kind, ...name] = parked.follower.split(":");
   const isCommand = ["calliope.process.command-parked", "calliope.receptor.parked"].includes(parked.event_type);
   const what = isCommand ? "deliver a command, parked" : `handle ${parked.event_type || "a damaged event"}`;
+  const isWorkflow = kind === "workflow";
+  const subject = isWorkflow
+    ? html`<strong>Workflow ${workflowLink(name.join(":"), parked.process_id)}</strong> of ${name.join(":")} is parked`
+    : html`<strong>${NAMES[kind] ?? kind} ${name.join(":")}</strong> could not ${what} at position
+      ${eventLink(parked.position)} in ${streamLink(parked.stream_id)}`;
+  const skipQuestion = isWorkflow ? `End the workflow ${parked.process_id} as failed, without running any more of its code?`
+    : `Let ${name.join(":")} leave out the event at position ${parked.position} for ever?`;
   return html`<section class="notice" aria-label="Parked event ${parked.position}">
-    <p><strong>${NAMES[kind] ?? kind} ${name.join(":")}</strong> could not ${what} at position
-      ${eventLink(parked.position)} in ${streamLink(parked.stream_id)}${parked.attempts ? ` after ${counted(parked.attempts, "attempt")}` : ""}.</p>
+    <p>${subject}${parked.attempts ? ` after ${counted(parked.attempts, "attempt")}` : ""}.</p>
     <pre class="reason">${parked.error}</pre>
     ${wasRetried && !parked.is_retried ? html`<p><strong>The retry failed too.</strong></p>` : nothing}
-    ${parked.is_retried ? html`<p>It is being retried. If no program runs this ${NAMES[kind]?.toLowerCase()}, the next start retries it.</p>` : nothing}
+    ${parked.is_retried ? html`<p>It is being retried. If no program runs this ${isWorkflow ? kind : NAMES[kind]?.toLowerCase()}, the next start retries it.</p>` : nothing}
     ${parked.is_under_way ? nothing : page.about.allow_changes
       ? html`<p>${actionButton("Retry", () => decide(false), "primary")}
-          ${actionButton("Skip", () => confirm(`Let ${name.join(":")} leave out the event at position ${parked.position} for ever?`) && decide(true))}</p>`
+          ${actionButton("Skip", () => confirm(skipQuestion) && decide(true))}</p>`
       : html`<p class="quiet">This page is read-only. To retry or skip events here, start it with --allow-changes; if it
           asks for a token, choose Change token and enter a token of the level manage. Or use
           <code>calliope retry</code> and <code>calliope skip</code>.</p>`}

@@ -11,6 +11,7 @@ import { allProcesses, oneProcess } from "./processes.js";
 import { oneCollection, oneRecord, recordsAndKeys } from "./records.js";
 import { oneKey, replicas } from "./replicas.js";
 import { currentToken, keepToken, noteRefused, shareToken, takeTokenFromAddress } from "./token.js";
+import { allWorkflows, oneWorkflow } from "./workflows.js";
 
 const REFRESH_SECONDS = 2;
 
@@ -48,6 +49,7 @@ const LINKS = [
   ["events", "Events"],
   ["streams", "Streams"],
   ["records", "Records and keys"],
+  ["workflows", "Workflows"],
   ["processes", "Processes"],
   ["followers", "Workers"],
   ["jobs", "Jobs"],
@@ -57,7 +59,7 @@ const LINKS = [
 /** A journal without a node has no replicas, and a token with a prefix sees nothing that concerns the whole journal. */
 function isOffered(view) {
   if (view === "replicas") return page.about?.replica_id;
-  return !page.about?.prefix || !["overview", "processes", "followers", "jobs"].includes(view);
+  return !page.about?.prefix || !["overview", "workflows", "processes", "followers", "jobs"].includes(view);
 }
 
 function place() {
@@ -73,6 +75,8 @@ function viewOf({ view, argument, parameters }) {
     case "event": return oneEvent(argument);
     case "streams": return allStreams(parameters);
     case "stream": return oneStream(parameters, page);
+    case "workflows": return allWorkflows(parameters);
+    case "workflow": return oneWorkflow(parameters, page);
     case "processes": return allProcesses(parameters, page);
     case "process": return oneProcess(parameters, page);
     case "followers": return followers(page);
@@ -89,7 +93,7 @@ function viewOf({ view, argument, parameters }) {
 
 function draw() {
   const { view } = place(), problems = page.parked + page.failedErasures;
-  const current = { event: "events", stream: "streams", process: "processes", key: "replicas", collection: "records", record: "records" }[view] ?? view;
+  const current = { event: "events", stream: "streams", workflow: "workflows", process: "processes", key: "replicas", collection: "records", record: "records" }[view] ?? view;
   render(
     html`<header><strong class="brand">Calliope</strong>
         <nav>${LINKS.filter(([name]) => isOffered(name)).map(([name, title]) => html`

@@ -3,7 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { counted, duration, pill } from "./parts.js";
 
-export const NAMES = { projection: "Projection", process: "Process manager", receptor: "Receptor", job: "Scheduler", timer: "Timers" };
+export const NAMES = { projection: "Projection", process: "Process manager", receptor: "Receptor", job: "Scheduler", timer: "Timers", workflow: "Workflows" };
 
 /** A projection reports every two seconds, so an event that has waited less than this is no sign of a lag. */
 const LAG_SECONDS = 10;

@@ -9,7 +9,6 @@ from aiohttp import web
 from calliope.domain import Repository
 from calliope.inspection.failing_commands import FailingCommands
 from calliope.inspection.lag_search import LagSearch
-from calliope.inspection.open_workflows import OpenWorkflows
 from calliope.journal import Journal
 from replication.http_api.answers import RefusedRequestError
 
@@ -36,7 +35,6 @@ class PageSettings:
 
 FAILING_COMMANDS = web.AppKey("failing_commands", FailingCommands)
 JOURNAL = web.AppKey("journal", Journal)
-OPEN_WORKFLOWS = web.AppKey("open_workflows", OpenWorkflows)
 LAG_SEARCH = web.AppKey("lag_search", LagSearch)
 SETTINGS = web.AppKey("page_settings", PageSettings)
 

@@ -16,10 +16,11 @@ from calliope.journal import Journal
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.bodies import body_of
-from replication.http_api.page.settings import JOURNAL, OPEN_WORKFLOWS, check_changes_allowed
+from replication.http_api.page.settings import JOURNAL, check_changes_allowed
 from replication.http_api.parameters import check_parameters, number_in, text_in
 from replication.http_api.plain_values import as_json
 from replication.http_api.rights import MANAGE, READ_ALL, needs
+from replication.http_api.workflows_key import OPEN_WORKFLOWS
 
 WORKFLOWS = 50
 

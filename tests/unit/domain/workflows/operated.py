@@ -21,8 +21,8 @@ async def priced(run: WorkflowRun, item: str) -> int:
     return await run.step(rate_of, item)
 
 
-def workflows_on(journal: Journal) -> Workflows:
-    return shop_on(journal, priced, attempts=1)
+def workflows_on(journal: Journal, home: str | None = None) -> Workflows:
+    return shop_on(journal, priced, attempts=1, home=home)
 
 
 async def fill(shop: Workflows) -> None:

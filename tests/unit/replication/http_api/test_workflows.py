@@ -10,8 +10,8 @@ from tests.unit.replication.http_api.responses import page_of, samples
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
-async def fill(journal):
-    async with (shop := operated.workflows_on(journal)).running():
+async def fill(journal, home=None):
+    async with (shop := operated.workflows_on(journal, home)).running():
         await operated.fill(shop)
 
 
@@ -49,6 +49,6 @@ async def test_what_cannot_be_done_is_refused():
 
 async def test_metrics_count_open_and_parked_workflows():
     async with two_apis() as (berlin, _):
-        await fill(berlin.node.journal)
+        await fill(berlin.node.journal, home="berlin")
         found = await samples(berlin)
         assert [found[f'calliope_workflows_{each}{{name="shop"}}'] for each in ("open", "parked")] == [2, 1]

@@ -30,6 +30,7 @@ from benchmarks import (
     replication,
     service,
     text_traces,
+    workflows,
 )
 from benchmarks.helpers.rendering import show, summary
 from benchmarks.helpers.setting import Setting
@@ -57,6 +58,7 @@ GROUPS: Mapping[str, Sequence[Benchmark]] = {
     "replication": replication.BENCHMARKS,
     "service": service.BENCHMARKS,
     "text": text_traces.BENCHMARKS,
+    "workflows": workflows.BENCHMARKS,
 }
 
 

@@ -6,16 +6,14 @@ from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
-from urllib.parse import urlsplit, urlunsplit
 
-import psycopg
-
+from benchmarks.helpers.databases import new_database
 from benchmarks.helpers.setting import Setting
 from benchmarks.helpers.table import MILLISECONDS, Benchmark, Contender, Table, compare
 from benchmarks.peers import installed
 from calliope import Journal
 from calliope.domain import JobRun, JobSucceeded, Once, Scheduler, Timers
-from tests.helpers.postgres import new_schema, server
+from tests.helpers.postgres import server
 
 PARALLELISM = 16
 """How many jobs each worker may run at once: the default of ours."""
@@ -46,14 +44,8 @@ def one_time_jobs(setting: Setting) -> Table:
 
 def _per_job(run_jobs: Callable[[str, int, int], float], url: str, count: int) -> float:
     """Return the milliseconds of one job, in a new database."""
-    name = new_schema()
-    with psycopg.connect(url, autocommit=True) as connection:
-        connection.execute(f"CREATE DATABASE {name}")
-        try:
-            own_url = urlunsplit(urlsplit(url)._replace(path=f"/{name}"))
-            return 1000 * run_jobs(own_url, count, PARALLELISM) / count
-        finally:
-            connection.execute(f"DROP DATABASE {name} WITH (FORCE)")
+    with new_database(url) as own_url:
+        return 1000 * run_jobs(own_url, count, PARALLELISM) / count
 
 
 async def _nothing(_run: JobRun) -> None:

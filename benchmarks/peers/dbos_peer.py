@@ -1,13 +1,16 @@
-"""DBOS: durable workflows on PostgreSQL. A job is a workflow without steps in a queue."""
+"""DBOS: durable workflows on PostgreSQL or SQLite. A job is a workflow without steps in a queue."""
 
 import threading
 import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from importlib.metadata import version
 
 from dbos import DBOS
 
 NAME = f"DBOS {version('dbos')}: enqueue"
 TARGET = 1.0
+WORKFLOWS_NAME = f"DBOS {version('dbos')}: an async workflow"
 
 
 def run_jobs(url: str, count: int, parallelism: int) -> float:
@@ -32,5 +35,28 @@ def run_jobs(url: str, count: int, parallelism: int) -> float:
         while DBOS.list_workflows(status="PENDING", limit=1):
             time.sleep(0.05)
         return time.process_time() - began
+    finally:
+        DBOS.destroy(destroy_registry=True)
+
+
+@asynccontextmanager
+async def counting_worker(url: str) -> AsyncIterator[Callable[[int], Awaitable[int]]]:
+    """Launch DBOS, and yield a workflow that counts to its argument, with one step for each number."""
+    DBOS(config={"name": "speed", "system_database_url": url, "log_level": "ERROR"})
+
+    @DBOS.step(name="add_one")
+    async def add_one(number: int) -> int:
+        return number + 1
+
+    @DBOS.workflow(name="count")
+    async def count(steps: int) -> int:
+        number = 0
+        while number < steps:
+            number = await add_one(number)
+        return number
+
+    try:
+        DBOS.launch()
+        yield count
     finally:
         DBOS.destroy(destroy_registry=True)

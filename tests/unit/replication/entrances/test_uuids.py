@@ -14,6 +14,7 @@ import pytest
 from calliope import Journal, with_metadata
 from calliope.domain import (
     AtLeastOnce,
+    CancelDeadline,
     Decider,
     Decisions,
     JournalOffsets,
@@ -25,6 +26,7 @@ from calliope.domain import (
     Repository,
     Scheduler,
     Send,
+    SetDeadline,
     Timers,
     current_process_id,
 )
@@ -134,6 +136,8 @@ async def processes(journal):
     assert [(await manager.status(each)).state for each in (ID, TEXT)] == [4, 4]
     assert not await manager.retry(ID)
     assert replace(Send(1, ID), command=2) == Send(2, TEXT)
+    assert SetDeadline(ID, Added(1), LATER) == SetDeadline(TEXT, Added(1), at=LATER)
+    assert CancelDeadline(ID) == CancelDeadline(TEXT)
 
 
 async def followers(journal):

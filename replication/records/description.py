@@ -7,7 +7,7 @@ same from start to start, and from release to release.
 import re
 from enum import Enum
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodDescriptorType
-from typing import Any
+from typing import Any, TypeVar, get_args
 
 from calliope.runtime.functions.bytecode import code_of, meaning_of
 from replication.records.classes import declared_in, within
@@ -23,8 +23,9 @@ _INDIRECT_HOOKS = ("__setattr__", "_missing_", "__get_pydantic_core_schema__")
 def description(kind: type) -> str:
     """Return a text that changes with the types, defaults and validators of a class, and of the classes in it."""
     parts, validators = list[Any](), list[Any]()
-    classes = [part for part in within(kind) if isinstance(part, type)]
-    for part in within(kind):
+    types = _types_in(kind)
+    classes = [part for part in types if isinstance(part, type)]
+    for part in types:
         parts.append(part)
         if not isinstance(part, type):
             validators += _validator_in(part)
@@ -40,6 +41,18 @@ def description(kind: type) -> str:
     # A script is `__main__` when it runs, and has another name when it is imported.
     modules = sorted({each.__module__ for each in classes}, reverse=True)
     return re.sub(rf"{_ADDRESS}|\b({'|'.join(map(re.escape, modules))})\.", "", "\n".join(lines))
+
+
+def _types_in(kind: type) -> list[Any]:
+    """Return `within` of a class. The arguments of generic bases follow, because the fields name only variables."""
+    visited = list[Any]()
+    types = [*within(kind, visited)]
+    for part in visited:  # the list grows
+        if isinstance(part, type) and declared_in(part):
+            bases = [base for owner in part.__mro__ for base in vars(owner).get("__orig_bases__", ())]
+            arguments = [each for base in bases for each in get_args(base) if not isinstance(each, TypeVar)]
+            types += [each for argument in arguments for each in within(argument, visited)]
+    return types
 
 
 def _validator_in(note: Any) -> list[Any]:

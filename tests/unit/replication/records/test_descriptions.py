@@ -24,6 +24,9 @@ CHANGES = {
     "constant": "MAX = 77" + CHECKS + "assert 0 <= self.n <= MAX",
     "lower bound": "MIN = 77" + CHECKS + "assert MIN <= self.n <= 99",
     "helper": "def cap(n): return min(n, 77)" + CHECKS + "self.n = cap(self.n)",
+    "argument of a base": "@dataclass\nclass Base[T]:\n    n: T"
+    + CHECKS.replace("R:", "Inner:")
+    + "self.n = min(self.n, 77)\n@dataclass\nclass R(Base[Inner]): pass",
     "slice": "def cut(n): return n[:77]" + CHECKS + "cut(self.n)",
     "cached helper": "@functools.cache\ndef cap(n): return 77" + CHECKS + "cap(self.n)",
     "helper of a helper": "MAX = 77\ndef a(): return b()\ndef b(): return MAX or a()" + CHECKS + "a()",

@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 from decimal import Decimal
 
-import pydantic
 import pytest
 
 from calliope import Journal

@@ -15,9 +15,13 @@ BLOCKS_REMEMBERED_MAX = 4_096
 
 _GLOBAL_LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS")
 _LOCAL_LOADS = ("LOAD_FAST", "LOAD_DEREF", "LOAD_FROM_DICT_OR_DEREF", "STORE_FAST_LOAD_FAST")
+_CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION_EX")
 _FILLERS = ("EXTENDED_ARG", "NOP")
 _CONSTRUCTORS = ("__init__", "__post_init__", "__attrs_post_init__")
 _CHANGING_METHODS = {*dir(dict), *dir(list), *dir(set)} - {*dir(frozendict), *dir(tuple), *dir(frozenset)}
+
+type Arguments = tuple[int, tuple[str, ...]]
+"""The number of positional arguments of a call, and its keywords."""
 
 type _Steps = list[dis.Instruction]
 
@@ -29,6 +33,7 @@ class Mention(NamedTuple):
     is_global: bool
     names: tuple[str, ...]
     is_called: bool
+    arguments: Arguments | None
 
 
 class Import(NamedTuple):
@@ -142,7 +147,24 @@ def _mentions_in(steps: _Steps, first_line: int) -> Iterator[Mention]:
     for index, step in enumerate(steps):
         for place, name in enumerate(loaded := _loaded_by(step), 1):
             attributes, is_called = _attributes_after(steps, index) if place == len(loaded) else ([], False)
-            yield Mention(step.line_number or first_line, step.opname in _GLOBAL_LOADS, (name, *attributes), is_called)
+            line, is_global = step.line_number or first_line, step.opname in _GLOBAL_LOADS
+            arguments = _arguments_after(steps, index) if is_called and step.argval == name else None
+            yield Mention(line, is_global, (name, *attributes), is_called, arguments)
+
+
+def _arguments_after(steps: _Steps, index: int) -> Arguments | None:
+    """Return the arguments of the call of a loaded name. It is the next call that begins where the name begins."""
+    begin = _begin_of(steps[index])
+    for place in range(index + 1, len(steps)) if begin is not None else ():
+        if (step := steps[place]).opname in _CALLS and _begin_of(step) == begin:
+            keywords = steps[place - 1].argval if step.opname == "CALL_KW" else ()
+            return None if step.opname == "CALL_FUNCTION_EX" else (step.argval - len(keywords), keywords)
+    return None
+
+
+def _begin_of(step: dis.Instruction) -> tuple[int | None, int] | None:
+    at = step.positions
+    return None if at is None or at.col_offset is None else (at.lineno, at.col_offset)
 
 
 def _attributes_after(steps: _Steps, index: int) -> tuple[list[str], bool]:

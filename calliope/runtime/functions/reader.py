@@ -14,7 +14,7 @@ from inspect import getattr_static
 from types import FunctionType, MethodType
 from typing import Any, Literal, NamedTuple
 
-from calliope.runtime.functions.bytecode import Block, Import, block_of, closure_of, defaults_of, globals_of
+from calliope.runtime.functions.bytecode import Arguments, Block, Import, block_of, closure_of, defaults_of, globals_of
 from calliope.runtime.functions.lookups import IMPORT_ERRORS, Unknown, attribute_of, variable_in
 
 type Origin = Literal["global", "builtin", "closure", "default", "import"]
@@ -31,6 +31,7 @@ class Use(NamedTuple):
         names: the name and its attributes, such as `("datetime", "now")`.
         values: the value of each of `names`. It ends early, with an `Unknown`, if the reader cannot tell one.
         is_called: whether the function calls it there, and does not just pass it on.
+        arguments: those of that call; None if the reader cannot tell them, as with `**fields`.
     """
 
     function: FunctionType
@@ -39,6 +40,7 @@ class Use(NamedTuple):
     names: tuple[str, ...]
     values: tuple[Any, ...]
     is_called: bool
+    arguments: Arguments | None
 
     @property
     def name(self) -> str:
@@ -92,9 +94,10 @@ def _uses_in(function: FunctionType, block: Block, known: _Locals, *, load: bool
         module = _module_of(statement, variables.get("__package__"), load=load)
         for name, attributes in statement.variables.items():
             known[name] = "import", _values_along(module, attributes, load=load)[-1]
-    for line, is_global, names, is_called in block.mentions:
+    for line, is_global, names, is_called, arguments in block.mentions:
         if (found := _global(variables, names[0], load=load) if is_global else known.get(names[0])) is not None:
-            yield Use(function, line, found[0], names, _values_along(found[1], names[1:], load=load), is_called)
+            values = _values_along(found[1], names[1:], load=load)
+            yield Use(function, line, found[0], names, values, is_called, arguments)
     for inner in block.inner:
         if not inner.is_annotation:  # it never runs, and may name what only type checkers import
             yield from _uses_in(function, inner, {name: known[name] for name in inner.free if name in known}, load=load)

@@ -11,13 +11,14 @@ import re
 import sys
 from collections.abc import Callable
 from datetime import date
-from functools import reduce
+from functools import partial, reduce
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any
 
 import anyio
 
 from calliope.domain.identity import Identifier
+from calliope.domain.workflows.safeguards.default_factories import factories_run_by
 from calliope.domain.workflows.safeguards.foreign_waits import ONLY_THE_RUN
 from calliope.runtime.functions.reader import Use, functions_behind, uses_from
 
@@ -47,7 +48,18 @@ def check_calls(function: Callable[..., Any]) -> set[str]:
                 raise TypeError(f"{place}, which gives another value on replay. Use run.now(), or call it in a step")
             if _is_of_event_loop(use):
                 raise TypeError(f"{place}. {ONLY_THE_RUN}")
+            for field, factory in factories_run_by(use):
+                if _gives_other_values(factory):
+                    raise TypeError(
+                        f"{place} without {field}=, whose default gives another value on replay. Pass {field}= from"
+                        " run.id, run.now() or a step, or make the object in a step"
+                    )
     return names
+
+
+def _gives_other_values(factory: Callable[..., Any]) -> bool:
+    called = [use.value for use in uses_from(factory, follows=_is_helper, load=True) if use.is_called]
+    return any(map(_is_unstable, [factory.func if type(factory) is partial else factory, *called]))
 
 
 def _is_helper(use: Use) -> bool:

@@ -7,8 +7,8 @@ The ids are stored, and are the idempotency keys of steps. So `fingerprint` must
 """
 
 from collections import Counter, deque
-from collections.abc import Iterator, Mapping
-from dataclasses import fields, is_dataclass
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, fields, is_dataclass
 from enum import Enum
 from functools import lru_cache
 from hashlib import blake2b
@@ -21,8 +21,12 @@ from calliope.events.values.parts import CLASSES_REMEMBERED_MAX, field_names, re
 
 _encode = msgspec.json.Encoder().encode
 
-_FROM_FACTORY: Any = object()
-"""Stands for a default that a factory makes. It is never called, because it may read the clock."""
+
+@dataclass(frozen=True)
+class FromFactory:
+    """Stands for a default that a factory makes. The factory is never called, because it may read the clock."""
+
+    factory: Callable[..., Any]
 
 
 class CallIds:
@@ -84,14 +88,14 @@ def _exact(value: str | int | None) -> Any:
 def _given_fields(value: Any) -> Iterator[list[Any]]:
     """Yield the names and values of the fields that do not have their default. A factory's default is an empty one."""
     kind: Any = type(value)
-    defaults = _defaults_of(kind)
+    defaults = defaults_of(kind)
     for name in field_names(kind) or ():
         part = getattr(value, name, None)
         if name not in defaults:
             yield [name, _plain(part)]
         elif part is not (default := defaults[name]):
             plain = _plain(part)
-            if not (plain in ([], None) if default is _FROM_FACTORY else _is_same(plain, default)):
+            if not (plain in ([], None) if isinstance(default, FromFactory) else _is_same(plain, default)):
                 yield [name, plain]
 
 
@@ -103,7 +107,8 @@ def _is_same(plain: Any, default: Any) -> bool:
 
 
 @lru_cache(CLASSES_REMEMBERED_MAX)
-def _defaults_of(kind: Any) -> dict[str, Any]:
+def defaults_of(kind: Any) -> dict[str, Any]:
+    """Return the defaults of a class with fields, by their names."""
     if issubclass(kind, msgspec.Struct):
         declared = dict(zip(reversed(kind.__struct_fields__), reversed(kind.__struct_defaults__), strict=False))
     elif hasattr(kind, "__attrs_attrs__"):
@@ -111,12 +116,13 @@ def _defaults_of(kind: Any) -> dict[str, Any]:
     else:
         found = {each.name: each for each in fields(kind)} if is_dataclass(kind) else kind.model_fields
         declared = {
-            name: _FROM_FACTORY if callable(each.default_factory) else each.default for name, each in found.items()
+            name: FromFactory(each.default_factory) if callable(each.default_factory) else each.default
+            for name, each in found.items()
         }
-        declared["__pydantic_extra__"] = _FROM_FACTORY
+        declared["__pydantic_extra__"] = FromFactory(dict)
     required = required_names(kind)
     return {
-        name: _FROM_FACTORY if type(default).__name__ == "Factory" else default  # of msgspec or attrs
+        name: FromFactory(default.factory) if type(default).__name__ == "Factory" else default  # of msgspec or attrs
         for name, default in declared.items()
         if name not in required and default is not msgspec.NODEFAULT
     }

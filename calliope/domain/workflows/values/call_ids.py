@@ -21,6 +21,9 @@ from calliope.events.values.parts import CLASSES_REMEMBERED_MAX, field_names, re
 
 _encode = msgspec.json.Encoder().encode
 
+_MODULES_OF_TEXTS = ("ipaddress", "zoneinfo", "pydantic.networks")
+"""The modules of addresses, time zones and URLs, which a pydantic model stores as text."""
+
 
 @dataclass(frozen=True)
 class FromFactory:
@@ -75,6 +78,8 @@ def _plain(value: Any) -> Any:
     try:
         return msgspec.to_builtins(value)
     except TypeError:
+        if type(value).__module__ in _MODULES_OF_TEXTS:
+            return str(value)
         raise TypeError(f"a {type(value).__qualname__} is not data") from None
 
 

@@ -120,6 +120,16 @@ async def test_a_star_keeps_its_majority_if_its_first_leaf_is_lost_before_the_se
 
 
 @in_virtual_time
+async def test_a_leaf_of_a_new_star_keeps_its_majority_if_two_leaves_die_after_its_first_call(cluster):
+    await cluster.start("a")
+    await join(cluster, "bcde", "a")
+    await have_majority(cluster, "e")
+    await cluster.stop(*"bc")
+    await anyio.sleep(10)
+    await have_majority(cluster, "e")
+
+
+@in_virtual_time
 async def test_a_larger_cluster_stores_no_witnesses(cluster, monkeypatch):
     monkeypatch.setattr(witnesses, "MEMBERS_MAX", 2)
     await cluster.form("abcd")

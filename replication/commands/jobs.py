@@ -15,6 +15,7 @@ from calliope.domain.jobs.schedule import Once
 from calliope.domain.jobs.scheduler import Scheduler
 from calliope.domain.jobs.timers import Timers
 from calliope.errors import CalliopeError
+from calliope.inspection.failing_jobs import failing_jobs
 from calliope.inspection.jobs import (
     EndedRun,
     KnownFailure,
@@ -80,7 +81,10 @@ def show_jobs(
     cancelled: str | None = None,
     cancelled_timer: str | None = None,
 ) -> None:
-    """List the jobs of JOURNAL that run or will run, each with its next run, or why it makes no progress."""
+    """List the jobs of JOURNAL that run or will run, each with its next run, or why it makes no progress.
+
+    A job that has failed and will not run again is listed for one day.
+    """
     options: dict[str, tuple[str | None, Callable[[str, Journal], Awaitable[None]]]] = {
         "--run": (started, _run),
         "--retry": (retried, partial(_retry, planned)),
@@ -105,7 +109,7 @@ async def _within(opened: Journal, action: Callable[[Journal], Awaitable[None]])
 async def _show(shown: str, form: str, journal: Journal) -> None:
     encode = msgspec.json.encode
     if shown == "jobs":
-        jobs = await jobs_of(journal, complete=True)
+        jobs = [*await jobs_of(journal, complete=True), *await _ended_in_failure(journal)]
         stalls = {(each.scheduler, each.job_id): each for each in await stalls_of(journal, jobs)}
         rows = [(each, stalls.get((each.scheduler, each.job.job_id))) for each in jobs]
         Listing("job", ("job", "task", "state"), _cells, _as_json, form).show(rows)
@@ -117,6 +121,15 @@ async def _show(shown: str, form: str, journal: Journal) -> None:
         Listing("failed run", ("job", "planned", "error"), _failure_cells, encode, form).show(failures)
     else:
         Listing("timer", ("timer", "time"), _timer_cells, encode, form).show(await timers_of(journal, complete=True))
+
+
+async def _ended_in_failure(journal: Journal) -> list[KnownJob]:
+    """Return the jobs that `calliope lag` counts as failed, and that will not run again."""
+    return [
+        KnownJob(run.scheduler, job)
+        for run in await failing_jobs(journal)
+        if (job := await Scheduler(journal, run.scheduler).job(run.job_id)) is not None and not job.is_open
+    ]
 
 
 async def _run(name: str, journal: Journal) -> None:
@@ -175,6 +188,8 @@ def _cells(row: tuple[KnownJob, Stall | None]) -> list[str]:
         state = f"{stall.state}{last}; due {stall.since.isoformat()}"
     elif job.running is not None:
         state = f"runs since {job.running.isoformat()}"
+    elif not job.is_open:
+        state = "will not run again"
     elif job.problem is not None:
         state = f"does not run: {job.problem}"
     else:

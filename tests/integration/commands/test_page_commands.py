@@ -105,6 +105,23 @@ def test_jobs_without_progress_are_shown_by_both_commands(party: Path) -> None:
     assert calliope("lag", party).stdout.splitlines()[1].endswith("retrying: 1 job  overdue: 1 job")
 
 
+def test_a_one_time_job_that_lag_counts_as_failed_is_listed(party: Path) -> None:
+    async def send(run: object) -> None:
+        raise OSError("no gateway")
+
+    async def main() -> None:
+        async with Journal.open(party) as journal:
+            scheduler = Scheduler(journal, "billing", {"send": send}, attempts=1)
+            await scheduler.schedule("invoice", "send", Once(datetime.now(UTC)))
+            async with scheduler.running():
+                await journal.live_records(types=JobFailed).run_first()
+
+    anyio.run(main)
+    assert "failed: 1 job" in calliope("lag", party).stdout
+    _, invoice = calliope("jobs", party).stdout.splitlines()
+    assert invoice == "billing:invoice  send  will not run again  1 failed, the last with OSError: no gateway"
+
+
 def test_the_command_lists_and_starts_more_jobs_than_the_page_shows(
     party: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

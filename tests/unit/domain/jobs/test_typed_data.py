@@ -142,7 +142,7 @@ async def test_only_a_type_of_data_that_cannot_be_found_is_refused(world):
     [
         (Any, Report("ada"), r"run: JobRun\[Report\]"),
         (Any, ORDER, r"run: JobRun\[Report\]"),
-        (Report, ORDER, "takes Report"),
+        (Report, ORDER, "declares Report"),
         (Report, None, "cannot be read as Report"),
         (Report, {"recipient": "ada"}, "missing required field `to`"),
         (Report, Report(7), "Expected `str`"),

@@ -154,12 +154,14 @@ def test_threads_write_values_with_times_through_a_bridge():
         assert bridge.call(node.replicator.get, "a", GCounter).value == 2
 
 
-def test_a_collection_outlives_the_loop_that_declared_it(app):
+def test_a_collection_is_refused_in_another_loop_and_can_then_be_declared(app):
     async def insert_and_wait_for_the_index():
         await more.insert(Task(2))
         await until(lambda: app.records._backend.tables.followed["more"].row_count)
 
-    more = asyncio.run(app.records.collection("more", Task))
+    with pytest.raises(JournalClosedError, match="opened in another event loop"):  # its fields are in the journal
+        asyncio.run(app.records.collection("more", Task))
+    more = app.run(app.records.collection("more", Task))
     app.run(insert_and_wait_for_the_index())
 
 

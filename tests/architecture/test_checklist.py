@@ -15,6 +15,6 @@ def test_the_checklist_asks_for_no_option_in_the_code():
 
 def test_examples_and_pages_do_not_pass_what_is_the_default():
     files = [*ROOT.glob("examples/**/*.py"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("notebooks/*.ipynb")]
-    of_today = [file for file in files if file.name not in ("upgrading.md", "changelog.md")]
+    of_today = [file for file in files if file.name not in ("upgrading.md", "older-releases.md", "changelog.md")]
     assert of_today
     assert [file for file in of_today if DEFAULTS.search(file.read_text(encoding="utf-8"))] == []

@@ -32,6 +32,7 @@ from calliope.domain.jobs import unknown_tasks
 from replication.http_api.page.settings import PageSettings
 from replication.http_api.server import Tokens, serving_journal
 from tests.acceptance.browser import expect, opened_page, selected_text
+from tests.unit.domain.workflows import operated
 
 pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed without root
 
@@ -318,3 +319,27 @@ def test_a_search_includes_its_last_minute_and_its_fields_match_its_results(site
     site.order("order-2")
     expect(streams).to_have_text(["order-2", "order-1"])
     expect(page.get_by_label("Tag")).to_have_value("half a wo")  # an update keeps what the reader types
+
+
+def test_an_operator_retries_one_workflow_and_cancels_another(site):
+    shop, tab = operated.workflows_on(site.journal), site.page
+    site.run(shop.running())
+    site.loop.call(operated.fill, shop)
+    site.open("overview")
+    expect(tab.get_by_role("row").filter(has_text="shop")).to_contain_text("Workflows")
+    site.open("followers")
+    tab.get_by_role("link", name="stuck", exact=True).click()
+    expect(tab.locator(".timeline")).to_contain_text("no rate for <b>x</b>")
+    operated.rates[operated.HOSTILE] = 3
+    tab.get_by_role("button", name="Retry").click()
+    expect(tab.locator("dl .pill")).to_have_text("Succeeded")
+
+    tab.get_by_role("link", name="Workflows", exact=True).click()
+    expect(tab.get_by_role("link", name="done", exact=True)).to_be_visible()
+    tab.get_by_role("link", name="Waiting").click()
+    expect(tab.get_by_role("link", name="done", exact=True)).to_have_count(0)
+    tab.get_by_role("link", name="order:1").click()
+    tab.get_by_role("button", name="Cancel").click()
+    expect(tab.locator("dl .pill")).to_have_text("Cancelled")
+    expect(tab.locator(".timeline")).to_contain_text("refund desk done")
+    expect(tab.locator("button.action")).to_have_count(0)

@@ -1,6 +1,5 @@
 """Rules for all commands. A new command fails here until it has a line in `USES` or `SERVICES`."""
 
-import io
 import json
 import os
 import re
@@ -8,8 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import chdir, redirect_stderr, redirect_stdout
-from dataclasses import dataclass
+from contextlib import chdir
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -28,6 +26,7 @@ from replication.commands.output import progress
 from replication.http_api.server import serving
 from replication.spaces.restores import REGISTRY_REMEDY
 from tests.integration.commands.invitations import Invited, run_program
+from tests.integration.commands.terminal import Ran, run
 
 USES = {
     "archive": "{} --to old.db --older-than 0s",
@@ -101,27 +100,6 @@ def walk(command: click.Command, name: str = "") -> Iterator[tuple[str, click.Co
 
 
 COMMANDS = dict(walk(application))
-
-
-class Screen(io.BytesIO):
-    def isatty(self) -> bool:
-        return True
-
-
-@dataclass
-class Ran:
-    code: object
-    out: str
-    err: str
-
-
-def run(line: str, *, terminals: tuple[str, ...] = ()) -> Ran:
-    """Run a command in this process. `terminals` has "out" or "err" for a stream that is a terminal."""
-    files = [Screen() if name in terminals else io.BytesIO() for name in ("out", "err")]
-    out, err = (io.TextIOWrapper(file, "utf-8", "backslashreplace", write_through=True) for file in files)
-    with redirect_stdout(out), redirect_stderr(err), pytest.raises(SystemExit) as ended:
-        application.main(line.split(), prog_name="calliope", terminal_width=78)
-    return Ran(ended.value.code, *(file.getvalue().decode() for file in files))
 
 
 def use(name: str, journal: str | None = None) -> str:

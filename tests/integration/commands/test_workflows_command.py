@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from calliope import Journal
-from tests.integration.commands.test_every_command import run
+from tests.integration.commands.terminal import run
 from tests.unit.domain.workflows import operated
 from tests.unit.domain.workflows.shops import effects, reaches
 

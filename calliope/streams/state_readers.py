@@ -32,7 +32,8 @@ class StateReader(NamedTuple):
         shape: the shape that the saved state must have. None if the type declares no fields, or if upcasters convert
             older shapes.
         may_move_parts: whether upcasters convert the state, or it has renamed fields.
-        shape_by_keys: the shape that 0.14.0 has stored. It has the keys in `StoredAs`, also those in camel case.
+        older_shapes: the shapes that 0.14.0 has stored. They lack the arguments of generic bases, and may have the keys
+            in `StoredAs`, also those in camel case.
         possible_shapes: further shapes that the type may have had before its fields were renamed. A key in camel case
             does not always tell the name that it was made from.
     """
@@ -41,7 +42,7 @@ class StateReader(NamedTuple):
     decode: Decode
     shape: bytes | None
     may_move_parts: bool = False
-    shape_by_keys: bytes | None = None
+    older_shapes: tuple[bytes, ...] = ()
     possible_shapes: tuple[bytes, ...] = ()
 
 
@@ -78,10 +79,16 @@ def _new_reader(state_type: Any, stored_type: StoredType) -> StateReader:
 
 
 def _current_reader(declared: Any, decode: Decode, shape: bytes | None) -> StateReader:
+    older = shape_of_type(declared, fills_bases=False)
     if not has_stored_names(declared):
-        return StateReader(declared, decode, shape)
-    possible = shape_of_type(declared, in_snake_case), shape_of_type(declared, with_numbers_apart)
-    return StateReader(declared, decode, shape, True, shape_of_type(declared, stored_names_of), possible)
+        return StateReader(declared, decode, shape, older_shapes=(older,))
+    by_keys = shape_of_type(declared, stored_names_of, fills_bases=False)
+    possible = tuple(
+        shape_of_type(declared, names_of, fills_bases=fills_bases)
+        for names_of in (in_snake_case, with_numbers_apart)
+        for fills_bases in (True, False)
+    )
+    return StateReader(declared, decode, shape, True, (older, by_keys), possible)
 
 
 def _classes_in(state_type: Any) -> tuple[list[type], bool]:

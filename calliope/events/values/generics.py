@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, TypeVar, get_args, get_origin
+from typing import Any, Generic, TypeVar, get_args, get_origin
 
 from crdts.elements.marks import hints_of
 
@@ -36,6 +36,18 @@ def filled_hints(hint: Any, written: Mapping[str, Any], unfilled: Callable[[Type
         owners = [each for each in declared.__mro__ if hints_of(each).get(name) == annotation]
         types[name] = filled(annotation, given.get(owners[-1] if owners else declared, {}))
     return types
+
+
+def hints_from_bases(declared: type) -> dict[str, Any]:
+    """Return the types of the fields that the arguments of generic bases may change; nothing without such a base."""
+    if any(getattr(each, "__pydantic_generic_metadata__", {}).get("args") for each in declared.__mro__):
+        return dict(hints_of(declared))  # pydantic makes a class of `Base[Line]`, and fills its fields itself
+    bases = [base for each in declared.__mro__ for base in vars(each).get("__orig_bases__", ())]
+    if all(get_origin(base) in (None, Generic) for base in bases):
+        return {}
+    written = hints_of(declared)
+    filled = filled_hints(declared, written, lambda variable: variable)
+    return {name: hint for name, hint in filled.items() if hint != written[name]}
 
 
 def bound_of(variable: TypeVar) -> Any:

@@ -24,6 +24,7 @@ from replication.commands.application import application
 from replication.commands.credentials import access_of
 from replication.commands.output import progress
 from replication.http_api.server import serving
+from replication.spaces import Hub
 from replication.spaces.restores import REGISTRY_REMEDY
 from tests.integration.commands.invitations import Invited, run_program
 from tests.integration.commands.terminal import Ran, run
@@ -60,6 +61,8 @@ USES = {
     "hub free-files": "acme --data hub",
     "hub backup": "backups --data hub",
     "hub restore": "saved acme --data hub",
+    "hub salvage": "far --data salvaged",
+    "hub forget": "acme 17 --data personal",
     "hub move-out": "acme leaving --data hub",
     "hub move-in": "moving --anyway --data hub",
     "hub list": "--data hub",
@@ -114,6 +117,10 @@ def prepared(tmp_path_factory: pytest.TempPathFactory) -> Path:
             projection = Projection("guests", journal, AtLeastOnce([], JournalOffsets(journal)))
             projection.on(Invited)(lambda record, guests: guests.append(record.data.name))
             await projection.catch_up()
+        async with Hub.open("personal", keys=True) as hub:
+            await hub.registry.add_space("acme")
+            async with hub.space("acme"):
+                pass
         for name in "ab":
             async with Node.open(f"{name}.db", replica_id=name):
                 pass
@@ -367,7 +374,8 @@ def test_with_only_the_extra_cli_a_command_works_or_names_the_extra_that_it_need
             use(name, f"{extra}://127.0.0.1:0/shop"): extra for name in WITH_JOURNAL.keys() - {"verify", "forget"}
         }
     last = ("archive", "delete-stream", "hub revoke", "hub move-out", "hub delete-space")  # they take what others need
-    working = ["--help", *(use(name) for name in USES if name not in (*last, "forget", "skip")), *map(use, last)]
+    left_out = (*last, "forget", "hub forget", "skip")
+    working = ["--help", *(use(name) for name in USES if name not in left_out), *map(use, last)]
     done = subprocess.run(
         [sys.executable, "-c", WITHOUT_EXTRAS, *EXTRAS.split()],
         input=json.dumps([*needs, *working]),

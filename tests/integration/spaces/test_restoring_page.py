@@ -1,146 +1,27 @@
-"""An operator follows "Restore a hub". The commands are read from that page; only its example values are replaced."""
+"""An operator follows each procedure of "Restore a hub" from top to bottom."""
 
 import re
-import shlex
 import shutil
 import sys
-from collections.abc import AsyncIterator, Collection
-from contextlib import asynccontextmanager
-from pathlib import Path
+from contextlib import nullcontext
 
 import anyio
 import pytest
-from anyio.abc import Process
-from anyio.streams.buffered import BufferedByteReceiveStream
-from click.testing import CliRunner
 
-from replication import Node
-from replication.commands.hub import hub as hub_command
-from replication.spaces import Hub, SpaceError, SpaceUnavailableError, back_up_hub
-from tests.integration.spaces.customers import add_guests, addresses, write
-from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, hub_in, items, items_at
+from calliope import StorageError
+from replication.spaces import SpaceError, SpaceUnavailableError
+from tests.integration.spaces.customers import addresses, visits, write
+from tests.integration.spaces.hubs import PATIENCE, items_at
+from tests.integration.spaces.page_operator import PAGE, Operator, commands_in, section
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, pytest.mark.skipif(sys.platform == "win32", reason="needs a shell")]
 
-PAGE = (Path(__file__).parents[3] / "docs/replicas/restoring-a-hub.md").read_text(encoding="utf-8")
-WHOLE_HUB = "Restore the whole hub"
-UNKNOWN_SPACE = "A space that the registry lacks"
+ONE_SPACE, SALVAGE, WHOLE_HUB = "Restore one space", "Salvage a damaged hub", "Restore the whole hub"
+OTHER_MEANS, OPEN_FILE = "After a restore by other means", "A file was deleted while the hub runs"
+JOURNAL, KEY_STORE, REGISTRY, UNKNOWN = "A journal", "A key store", "The registry", "A space that the registry lacks"
 
-
-def section(heading: str) -> str:
-    return re.search(rf"^#+ {heading}\n(.*?)(?=^#|\Z)", PAGE, re.DOTALL | re.MULTILINE)[1]
-
-
-def commands_in(text: str) -> list[str]:
-    return re.findall(r"^ *\$ (.*)$", text, re.MULTILINE)
-
-
-def steps_of(heading: str) -> dict[int, str]:
-    """Return the text of each step by its number."""
-    steps = re.findall(r"^(\d+)\. (.*?)(?=^\S|\Z)", section(heading), re.DOTALL | re.MULTILINE)
-    return {int(number): text for number, text in steps}
-
-
-class Operator:
-    """Runs the commands of the page on a hub in a temporary folder."""
-
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.secrets: dict[str, str] = {}
-        self.values = {
-            "/var/lib/hub": str(folder / "hub"),
-            "/backups/keys": str(folder / "saved-keys"),
-            "/backups/leftovers": str(folder / "leftovers"),
-            "/mnt/local/marks": str(folder / "marks"),
-            "127.0.0.1:7401": "127.0.0.1:0",
-        }
-        [export] = commands_in(section("The folder of a hub"))
-        name, _, value = self.filled(export).removeprefix("export ").partition("=")
-        self.environment = {name: value}
-
-    def filled(self, command: str) -> str:
-        examples = "|".join(map(re.escape, self.values))
-        return re.sub(examples, lambda found: self.values[found[0]], command)
-
-    async def run(self, command: str) -> str:
-        line = self.filled(command)
-        if not line.startswith("calliope hub "):
-            return (await anyio.run_process(line)).stdout.decode()
-        runner = CliRunner(env=self.environment)  # a process for each command would take a second
-        result = await anyio.to_thread.run_sync(runner.invoke, hub_command, shlex.split(line)[2:])
-        assert result.exit_code == 0, result.output
-        return result.output
-
-    async def follow(self, heading: str, numbers: Collection[int], *, keys: bool = True) -> dict[int, str]:
-        """Do some steps of a section, and return what each has printed."""
-        printed = {}
-        for number in numbers:
-            text = steps_of(heading)[number]
-            [command] = commands_in(text)
-            if keys and (option := re.search(r"If the hub has encryption keys, add `(.*?)`", text)):
-                command += f" {option[1]}"
-            printed[number] = await self.run(command)
-        return printed
-
-    @asynccontextmanager
-    async def started_hub(self, *options: str) -> AsyncIterator[tuple[Process, str]]:
-        """Do the last step, and yield the process of the hub and its address."""
-        [command] = commands_in(steps_of(WHOLE_HUB)[14])
-        program, *arguments = shlex.split(self.filled(command))
-        line = [Path(sys.executable).with_name(program), *arguments, *options]
-        async with await anyio.open_process(line, env=self.environment, stderr=None) as process:
-            try:
-                with anyio.fail_after(PATIENCE):
-                    said = await BufferedByteReceiveStream(process.stdout).receive_until(b"\n", 1000)
-                yield process, said.decode().split()[-1]
-            finally:
-                if process.returncode is None:
-                    process.terminate()
-
-    async def visit(self, address: str, space: str, name: str, item: str) -> set[str]:
-        """Connect a device with its journal, add an item, and return all items."""
-        options = {"cluster": space, "secret": self.secrets[name], "peers": [address], "settings": QUICK}
-        async with Node.open(self.folder / f"{name}.db", replica_id=name, **options) as device:
-            await add(device, item)
-            await device.sync(PATIENCE)
-            return await items(device)
-
-    async def prepare(self, *, keys: bool = True) -> None:
-        """Leave a stopped hub. Since its backup it has got writes, a revocation, a space and, with keys, an erasure."""
-        async with hub_in(self.folder, keys=keys, marks=self.folder / "marks") as hub:
-            self.secrets["till-1"], _ = await admitted(hub, "acme", "till-1", "till-2")
-            self.values["ID"] = (await write(hub, "acme", "saved")).name
-            if keys:
-                await add_guests(hub)
-            saved_keys = self.values["/backups/keys"] if keys else None
-            backup = await back_up_hub(hub.registry, self.folder / "backups", keys=saved_keys)
-            self.values["/backups/hub/000042-20270104T020000Z"] = str(backup.folder)
-
-            await self.visit(hub.address, "acme", "till-1", "later")
-            await hub.registry.revoke("acme", "till-2")
-            [self.secrets["till-3"]] = await admitted(hub, "zeta", "till-3")
-            await self.visit(hub.address, "zeta", "till-3", "later")
-            self.values["OLD"] = (await write(hub, "zeta", "only on the hub")).name
-            if keys:
-                async with hub.space("acme") as acme:
-                    await acme.node.journal.forget("7")
-
-    def hub(self) -> Hub:
-        return hub_in(self.folder, keys=True)
-
-    def lose(self, pattern: str) -> None:
-        lost = list((self.folder / "hub").glob(self.filled(pattern)))
-        assert lost
-        for file in lost:
-            file.unlink()
-
-    def note_secret(self, printed: str) -> None:
-        [self.secrets["till-3"]] = re.findall(r"\b[0-9a-f]{64}\b", printed)
-
-    async def give_zeta_its_folders(self, steps: Collection[int]) -> None:
-        listed = (await self.follow(UNKNOWN_SPACE, [1]))[1]
-        self.values["ID"] = re.search(r"zeta.*/spaces/(\w+)/journal\.db", listed)[1]
-        await self.follow(UNKNOWN_SPACE, steps)
+ON_DEVICE = {"saved", "later on the hub", "later", "new"}
+EVERYTHING = ON_DEVICE | {"only on the hub"}
 
 
 @pytest.fixture
@@ -148,130 +29,129 @@ def operator(tmp_path) -> Operator:
     return Operator(tmp_path)
 
 
-async def states_in(hub: Hub, space: str) -> dict[str, str]:
-    return {device.name: device.state for device in await hub.registry.devices(space)}
+async def check_acme(operator: Operator, expected: set[str]) -> None:
+    """The running hub has these items, has revoked `till-2`, and tells `till-1` of the erasure."""
+    assert await operator.visit("acme", "till-1", "new") == expected
+    assert re.search(r"till-2.*revoked", await operator.run("calliope hub list acme"))
+    async with operator.device("acme", "till-1") as till:
+        with anyio.fail_after(PATIENCE):
+            while [each.address async for each in visits(till).query()] != [None]:  # noqa: ASYNC110 - nothing signals it
+                await anyio.sleep(0.01)
 
 
-def test_each_step_has_one_command():
-    counts = {"Restore one space": 2, WHOLE_HUB: 14, "After a restore by other means": 2, UNKNOWN_SPACE: 3}
-    counts["A journal"] = 2
-    for heading, count in counts.items():
-        steps = steps_of(heading)
-        assert list(steps) == list(range(1, count + 1))
-        assert all(len(commands_in(text)) == 1 for text in steps.values())
-    # The others are `export` and the one that creates a key store. A further command needs a test here.
-    assert len(commands_in(PAGE)) == sum(counts.values()) + 2
+async def check_keys(operator: Operator) -> None:
+    """The stopped hub can read all people but the erased one."""
+    async with operator.hub() as hub:
+        assert await addresses(hub) == [None, "Side Street"]
 
 
-async def test_the_tree_shows_what_the_folder_has(operator):
+def test_each_command_belongs_to_a_procedure_that_is_tested_here():
+    headings = ONE_SPACE, SALVAGE, WHOLE_HUB, OTHER_MEANS, OPEN_FILE, JOURNAL, KEY_STORE, REGISTRY, UNKNOWN
+    assert sorted(commands_in(PAGE)) == sorted(commands_in("".join(map(section, ("Before you begin", *headings)))))
+    for heading in set(headings) - {OPEN_FILE}:
+        numbers = re.findall(r"^(\d+)\. ", section(heading), re.MULTILINE)
+        assert list(map(int, numbers)) == list(range(1, len(commands_in(section(heading))) + 1))
+
+
+async def test_one_space_is_restored_while_the_hub_runs(operator, caplog):
     await operator.prepare()
-    await operator.follow("Restore one space", [1])
+    operator.lose("spaces/{acme}/journal.db")
+    async with operator.hub() as hub, operator.following(ONE_SPACE):
+        assert "forget again" in caplog.text
+        assert await items_at(hub, "acme") == {"saved"}
+        assert await addresses(hub) == [None, "Side Street"]
+        await check_acme(operator, ON_DEVICE)
+    assert "different events" not in caplog.text
+
     shown = set(re.findall(r"^[├└]── ([\w.-]+)", section("The folder of a hub"), re.MULTILINE))
     left_out = re.compile(r".*\.lock|.*-wal|.*-shm|last-change\.\d+|incoming")
-    assert {path.name for path in (operator.folder / "hub").iterdir() if not left_out.fullmatch(path.name)} == shown
+    assert {path.name for path in operator.files("*") if not left_out.fullmatch(path.name)} == shown
 
 
-async def test_one_space_is_restored_while_the_hub_runs(operator):
+async def test_a_hub_whose_registry_and_keys_are_damaged_keeps_its_later_writes(operator, caplog):
     await operator.prepare()
-    operator.lose("spaces/ID/journal.db")
-    async with operator.hub() as hub:
-        await operator.follow("Restore one space", [1])
-        assert await items_at(hub, "acme") == {"saved"}
-        await operator.visit(hub.address, "acme", "till-1", "new")
-        assert await items_at(hub, "acme") == {"saved", "later", "new"}
-        assert await addresses(hub) == [None, "Side Street"]
-        assert re.search(r"till-2.*revoked", (await operator.follow("Restore one space", [2]))[2])
+    operator.damage("registry.db")
+    operator.damage("keys/{acme}/keys.db")
+    operator.values["ID"] = operator.ids["zeta"]
+    async with operator.following(SALVAGE):
+        assert f"--id {operator.ids['zeta']}" in operator.printed
+        assert "forget again" in caplog.text
+        await check_acme(operator, EVERYTHING)
+        assert await operator.visit("zeta", "till-3", "new") == {"later", "only on the hub", "new"}
+    await check_keys(operator)
 
 
-async def test_a_hub_whose_disk_is_lost_gets_everything_back_that_its_devices_have(operator):
-    await operator.prepare(keys=False)
+async def test_a_hub_whose_disk_is_lost_gets_everything_back_that_its_devices_have(operator, caplog):
+    await operator.prepare()
     shutil.rmtree(operator.folder / "hub")
-    assert "skip this step and steps 4, 5 and 7 to 10" in steps_of(WHOLE_HUB)[2]
-    printed = await operator.follow(WHOLE_HUB, [3, 6, 11, 12, 13], keys=False)
-    operator.note_secret(printed[13])
-    async with operator.started_hub() as (_, address):
-        await operator.visit(address, "acme", "till-1", "new")
-        await operator.visit(address, "zeta", "till-3", "new")
-    async with hub_in(operator.folder) as hub:
-        assert await items_at(hub, "acme") == {"saved", "later", "new"}
-        assert await items_at(hub, "zeta") == {"later", "new"}
-        assert await states_in(hub, "acme") == {"till-1": "admitted", "till-2": "revoked"}
+    async with operator.following(WHOLE_HUB):
+        await check_acme(operator, ON_DEVICE)
+        assert await operator.visit("zeta", "till-3", "new") == {"later", "new"}
+    await check_keys(operator)
+    assert "different events" not in caplog.text
 
 
-async def test_a_hub_whose_registry_is_lost_keeps_its_later_writes_and_erasures(operator):
+async def test_a_hub_whose_disk_image_was_put_back_replicates_again(operator, caplog):
+    folder, names = operator.folder, ("hub", "marks")
+    await operator.prepare(lambda: [shutil.copytree(folder / name, folder / "image" / name) for name in names])
+    for name in names:
+        shutil.rmtree(folder / name)
+        (folder / "image" / name).rename(folder / name)
+    async with operator.following(OTHER_MEANS):
+        assert not list((folder / "marks").iterdir())
+        await check_acme(operator, ON_DEVICE)
+        assert await operator.visit("zeta", "till-3", "new") == {"later", "new"}
+    await check_keys(operator)
+    assert "different events" not in caplog.text
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows the deleted files of a process")
+async def test_a_journal_that_was_deleted_while_it_was_open_is_saved(operator):
+    saved = operator.folder
     await operator.prepare()
-    async with operator.started_hub("--keys") as (process, _):
-        operator.lose("registry.db*")
-        operator.values["4711"] = str(process.pid)
-        await operator.follow(WHOLE_HUB, [1])
-        with anyio.fail_after(PATIENCE):
-            await process.wait()
-    with pytest.raises(SpaceError, match="missing or empty"):
-        await operator.hub().__aenter__()
-    printed = await operator.follow(WHOLE_HUB, [2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13])
-    operator.note_secret(printed[13])
-    await operator.give_zeta_its_folders([2, 3])
     async with operator.hub() as hub:
-        assert await items_at(hub, "acme") == {"saved", "later"}  # before any device has connected
-        assert await addresses(hub) == [None, "Side Street"]
-        assert await operator.visit(hub.address, "zeta", "till-3", "new") == {"later", "only on the hub", "new"}
-        assert await states_in(hub, "acme") == {"till-1": "admitted", "till-2": "revoked"}
-
-
-async def test_a_hub_whose_journals_are_lost_finds_the_revocations_in_its_old_registry(operator, caplog):
-    await operator.prepare()
-    shutil.rmtree(operator.folder / "hub/spaces")
-    printed = await operator.follow(WHOLE_HUB, [2, 3, 4, 5, 6, 10, 11])
-    assert re.search(r"till-2.*revoked", printed[10])
-    assert "forget again" in caplog.text
-    async with operator.hub() as hub:
-        assert await operator.visit(hub.address, "acme", "till-1", "new") == {"saved", "later", "new"}
-        assert await addresses(hub) == [None, "Side Street"]
-
-
-async def test_a_later_space_keeps_its_key_store_although_its_journal_is_lost(operator):
-    await operator.prepare()
-    shutil.rmtree(operator.folder / "hub/spaces")
-    printed = await operator.follow(WHOLE_HUB, [2, 3, 4, 5, 6, 11, 12, 13])
-    operator.note_secret(printed[13])
-    await operator.give_zeta_its_folders([3])
-    async with operator.hub() as hub:
-        assert await operator.visit(hub.address, "zeta", "till-3", "new") == {"later", "new"}
-        served = {space.journal.parent.name for space in await hub.registry.spaces()}
-    assert {folder.name for folder in (operator.folder / "hub/keys").iterdir()} == served  # erasures reach only these
-
-
-async def test_a_hub_whose_disk_image_was_put_back_replicates_again(operator):
-    await operator.prepare()
-    marks, image = operator.folder / "marks", operator.folder / "image"
-    for name in ("hub", "marks"):
-        shutil.copytree(operator.folder / name, image / name)
-    async with hub_in(operator.folder, keys=True, marks=marks) as hub:
-        await write(hub, "acme", "after the image")
-        await operator.visit(hub.address, "acme", "till-1", "on the till")
-    for name in ("hub", "marks"):
-        shutil.rmtree(operator.folder / name)
-        (image / name).rename(operator.folder / name)
-    await operator.follow("After a restore by other means", [1, 2])
-    assert not list(marks.iterdir())
-    async with hub_in(operator.folder, keys=True, marks=marks) as hub:
-        await write(hub, "acme", "after the restore")
-        await operator.visit(hub.address, "acme", "till-1", "new")
-        assert await items_at(hub, "acme") >= {"after the image", "on the till", "after the restore", "new"}
+        journal = await write(hub, "acme", "last") / "journal.db"
+        operator.lose("spaces/{acme}/journal.db")
+        operator.lose("spaces/{acme}/journal.db-wal")
+        with pytest.raises(StorageError, match="Do not stop the process yet") as raised:
+            await write(hub, "acme", "refused")
+        links = re.search(r"/proc/\d+/fd", str(raised.value))[0]
+        for name in ("journal.db", "journal.db-wal"):
+            await operator.run(
+                f"find {links} -lname '{journal.parent}/{name} (deleted)' -exec cp {{}} {saved}/{name} ';'"
+            )
+    await operator.run(f"mv {saved}/journal.db* {journal.parent}")
+    async with operator.following(OPEN_FILE), operator.hub():
+        await check_acme(operator, EVERYTHING | {"last"})
 
 
 @pytest.mark.parametrize(
-    ("heading", "lost"), [("A journal", "spaces/ID/journal.db"), ("A key store", "keys/ID/keys.db")]
+    ("heading", "lost", "expected"),
+    [(JOURNAL, "spaces/{acme}/journal.db", ON_DEVICE), (KEY_STORE, "keys/{acme}/keys.db", EVERYTHING)],
+    ids=["journal", "keys"],
 )
-async def test_an_empty_file_lets_a_space_without_a_backup_serve_again(operator, heading, lost):
+async def test_an_empty_file_lets_a_space_without_a_backup_serve_again(operator, heading, lost, expected):
     await operator.prepare()
     operator.lose(lost)
+    operator.values["ID"] = operator.ids["acme"]
     async with operator.hub() as hub:
         with pytest.raises(SpaceUnavailableError, match="has failed"):
             await items_at(hub, "acme")
-    (operator.folder / "leftovers").mkdir()
-    for command in commands_in(section(heading)):
-        await operator.run(command)
-    async with operator.hub() as hub:
-        await operator.visit(hub.address, "acme", "till-1", "new")
-        assert await items_at(hub, "acme") == {"saved", "later", "new"}
+    async with operator.following(heading), nullcontext() if heading == JOURNAL else operator.hub():
+        await check_acme(operator, expected)
+
+
+async def test_a_hub_without_a_registry_or_backup_keeps_its_journals_and_keys(operator):
+    await operator.prepare()
+    operator.lose("registry.db*")
+    with pytest.raises(SpaceError, match=r"missing or empty.*calliope hub salvage"):
+        await operator.hub().__aenter__()
+    operator.values["ID"] = operator.ids["acme"]
+    async with operator.following(REGISTRY):
+        assert await operator.visit("acme", "till-1", "new") == EVERYTHING
+    await check_keys(operator)
+
+    operator.values["ID"] = operator.ids["zeta"]  # the operator has overlooked it
+    async with operator.hub(), operator.following(UNKNOWN):
+        assert await operator.visit("zeta", "till-3", "new") == {"later", "only on the hub", "new"}
+        assert {folder.name for folder in operator.files("keys/*")} == set(operator.ids.values())

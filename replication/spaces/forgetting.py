@@ -27,7 +27,8 @@ async def forget_in_space(folder: str | os.PathLike[str], space: str, people: Se
         TimeoutError: the running hub does not open the restored space.
     """
     paths = Folder(checked_path("folder", folder))
-    if not await run_in_thread(paths.has_keys):
+    # Unlike `has_keys`, `exists` raises if this user may not read the folder.
+    if not await run_in_thread(lambda: exists(paths.registry) and paths.has_keys()):
         raise SpaceError(f"no person was forgotten: {paths.path} has no hub with keys of personal data")
     if await run_in_thread(paths.has_hub):
         async with Registry.open(folder, create=False) as registry:

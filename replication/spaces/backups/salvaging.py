@@ -150,7 +150,7 @@ async def _keep_registry_if_whole(damaged: Folder, draft: Folder, saved: Backup 
         finally:
             await tables.aclose()
     if not is_kept:
-        await run_in_thread(lambda: [file.unlink() for file in draft.path.glob("registry.db*")])
+        await run_in_thread(shutil.rmtree, draft.path)  # it has only the registry yet
     return is_kept
 
 
@@ -178,7 +178,7 @@ def _is_whole_database(file: Path) -> bool:
 async def _repair_spaces(registry: Registry, saved: Backup | None, salvaged: Salvaged) -> None:
     draft = registry.folder
     stored = await run_in_thread(draft.stored_ids)
-    whole = {each for each in stored if await _is_whole_journal(draft.journal(each), saved and saved.part(each))}
+    whole = {each for each in stored if await _is_whole_journal(draft, each, saved)}
     without_keys = await run_in_thread(_drop_damaged_keys, draft, saved)
     names: list[str] = []
     if saved is not None:
@@ -198,8 +198,9 @@ async def _repair_spaces(registry: Registry, saved: Backup | None, salvaged: Sal
             salvaged.unsaved.append(row.name)
 
 
-async def _is_whole_journal(file: Path, part: Path | None) -> bool:
+async def _is_whole_journal(draft: Folder, space_id: str, saved: Backup | None) -> bool:
     """Return whether a journal has no damage, and has all that its saved part has."""
+    file, part = draft.journal(space_id), None if saved is None else saved.part(space_id)
     try:
         if not (await run_in_thread(verify_journal, file)).is_whole:
             return False

@@ -146,7 +146,7 @@ def test_ctrl_c_waits_for_the_thread_that_writes_files(tmp_path, monkeypatch):
         has_cleaned.wait(0.2)
         steps.append("written")
 
-    async def work(*_):
+    async def work(*_, **_options):
         try:
             await anyio.to_thread.run_sync(write)
         finally:

@@ -1,12 +1,12 @@
 """Pages: limited parts of long lists."""
 
 from collections.abc import Callable
-from contextlib import aclosing
 from typing import Any, TypeVar
 
 import msgspec
 
-from calliope import Source
+from calliope import Sink, Source
+from calliope.flow import Inlet
 from replication.http_api.answers import encoded
 
 PAGE_BYTES_MAX = 8 * 1024 * 1024
@@ -27,12 +27,17 @@ async def page(
         shown: returns an element as plain data.
         place_of: returns the place of an element.
     """
-    found: list[msgspec.Raw] = []
-    byte_count = 0
-    async with aclosing(aiter(source.take(limit))) as elements:
-        async for element in elements:
-            found.append(msgspec.Raw(encoded(shown(element))))
-            byte_count += len(found[-1])
-            if len(found) == limit or byte_count >= PAGE_BYTES_MAX:
-                return {name: found, "next": place_of(element)}
-    return {name: found, "next": None}
+
+    async def fill(inlet: Inlet[T]) -> dict[str, Any]:
+        found: list[msgspec.Raw] = []
+        byte_count = 0
+        # `async for` would begin with one element, so a query could not know how many records to read.
+        while chunk := await inlet.pull(limit):
+            for element in chunk:
+                found.append(msgspec.Raw(encoded(shown(element))))
+                byte_count += len(found[-1])
+                if len(found) == limit or byte_count >= PAGE_BYTES_MAX:
+                    return {name: found, "next": place_of(element)}
+        return {name: found, "next": None}
+
+    return await source.take(limit).run_with(Sink(fill))

@@ -155,3 +155,24 @@ def test_malformed_operations_change_nothing(action, argument):
 def test_malformed_states_are_refused(state):
     with pytest.raises(MalformedOperationError):
         LWWMap.from_bytes(encode([1, "LWWMap", {"a": 1}, {}, state]), "b")
+
+
+def test_the_length_of_a_map_and_of_its_copy_looks_at_no_key(monkeypatch):
+    form = LWWMap("a")
+    form.update(x=1, y=2, z=3)
+    form.remove("y")
+    monkeypatch.delattr(LWWMap, "_latest")
+
+    assert len(form) == len(form.copy()) == 2
+
+
+def test_an_assignment_shortens_the_map_if_a_concurrent_removal_wins_after_it():
+    a, b = LWWMap("a"), LWWMap("b")
+    first, removal = a.assign("x", 1, timestamp=9), b.remove("x", timestamp=5)
+    b.apply(first)
+    assert len(b) == 1
+
+    b.apply(a.assign("x", 2, timestamp=3))
+    a.apply(removal)
+
+    assert len(a) == len(b) == len(b.value) == 0

@@ -8,6 +8,7 @@ import pytest
 
 from calliope import ExpectedVersionError, Journal
 from calliope.flow import Source
+from calliope.streams.reading import StoredInlet
 from calliope.synchronous import background_loop, bridge_to_this_loop
 from tests.unit.calliope.orders import Paid
 
@@ -110,5 +111,51 @@ def test_a_closed_iterator_has_no_further_elements(taken):
         elements = bridge.iterate(Source.from_iterable(range(5)))
         for _ in range(taken):
             next(elements)
+        elements.close()
+        assert list(elements) == []
+
+
+@pytest.mark.parametrize(("count", "pull_count"), [(0, 1), (5, 1), (512, 1), (513, 2)])
+def test_the_last_pull_of_a_query_also_closes_it(count, pull_count, monkeypatch):
+    calls, closed = [], []
+    with (
+        background_loop() as bridge,
+        bridge.entered(Journal.open("memory://")) as journal,
+        monkeypatch.context() as patch,
+    ):
+        payments, events = journal.event_stream("a", Paid), [Paid(amount) for amount in range(count)]
+        if events:
+            bridge.call(payments.persist, events)
+        call, aclose = bridge.call, StoredInlet.aclose
+        patch.setattr(bridge, "call", lambda function: calls.append(function.__name__) or call(function))
+        patch.setattr(StoredInlet, "aclose", lambda inlet: closed.append(inlet) or aclose(inlet))
+
+        elements = bridge.iterate(payments.query())
+        assert list(elements) == events
+        elements.close()
+
+    assert (calls, len(closed)) == (["pull"] * pull_count, 1)
+
+
+def test_an_iterator_does_not_pull_ahead_to_find_the_end():
+    taken = []
+
+    async def take_job(number):
+        taken.append(number)
+        return number, number + 1
+
+    with background_loop() as bridge:
+        jobs = bridge.iterate(Source.unfold(0, take_job))
+        assert next(jobs) == 0
+        jobs.close()
+    assert taken == [0]
+
+
+def test_closing_a_short_query_drops_the_elements_that_it_has_read():
+    with background_loop() as bridge, bridge.entered(Journal.open("memory://")) as journal:
+        payments = journal.event_stream("a", Paid)
+        bridge.call(payments.persist, [Paid(1), Paid(2)])
+        elements = bridge.iterate(payments.query())
+        assert next(elements) == Paid(1)
         elements.close()
         assert list(elements) == []

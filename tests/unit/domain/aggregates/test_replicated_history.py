@@ -160,3 +160,22 @@ def test_a_late_change_within_a_run_is_judged_on_the_state_before_it() -> None:
     assert history.first(3)[1] == [1, 2, 3]
     assert history.add([change(9, {"berlin": 1, "lisbon": 1}, "lisbon")])
     assert history.state == [1, 2, -2, -3, -4]
+
+
+def test_changes_without_a_conflict_need_no_merge_and_one_comparison_each(monkeypatch: pytest.MonkeyPatch) -> None:
+    changes = [change(1, {"berlin": number}, "berlin") for number in range(1, 201)]
+    history, compared, descends = History(BALANCE, all_stand, changes_max=2), [], VersionVector.descends
+    monkeypatch.delattr(VersionVector, "merge")
+    monkeypatch.setattr(VersionVector, "descends", lambda *pair: compared.append(pair) or descends(*pair))
+    history.begin(changes)
+    assert history.state == 200
+    assert len(compared) < 220
+
+
+@pytest.mark.parametrize("observed", range(7))
+def test_a_boundary_lists_the_changes_that_a_later_one_had_not_observed(observed: int) -> None:
+    changes = [change(1, {"berlin": number}, "berlin") for number in range(1, 7)]
+    history = History(BALANCE, all_stand)
+    history.begin([*changes, change(1, {"berlin": observed, "lisbon": 9}, "lisbon")])
+    boundary, _ = history.first(6)
+    assert boundary.recent == [(each.id, each.version) for each in changes[observed:]]

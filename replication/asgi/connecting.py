@@ -1,14 +1,13 @@
-"""A worker's connections to the serving worker, and what a forwarded request says about its client.
+"""How a worker waits for the serving worker, and what a forwarded request says about its client.
 
 Each request has a connection of its own. So a failure to connect proves that nothing was sent, and the request can wait
 for the next serving worker. On a reused connection, that could not be told from a request that was cut off.
 """
 
 from collections.abc import Awaitable, Callable
-from pathlib import Path
+from math import inf
 from typing import TypeVar
 
-import aiohttp
 import anyio
 from aiohttp import web
 from yarl import URL
@@ -20,6 +19,9 @@ T = TypeVar("T")
 
 TAKEOVER_SECONDS = 30.0
 """How long a request waits for a worker to take over."""
+
+DESCRIPTOR_SECONDS = 2.0
+"""How long a request waits for a free file descriptor. Not longer, because its client's connection holds one itself."""
 
 POLLING_SECONDS = 0.2
 """How often a worker tries to take over, and a waiting request tries to connect."""
@@ -40,30 +42,12 @@ class NotServedError(Exception):
     """No worker serves the application. Nothing was changed."""
 
 
+class NoDescriptorError(NotServedError):
+    """This worker has too many open files to connect. Nothing was changed."""
+
+
 class CutOffError(Exception):
     """The connection ended before an answer began. The request may have been carried out."""
-
-
-def session_at(path: Path) -> aiohttp.ClientSession:
-    """Return a session that adds nothing to requests, changes nothing in answers, and repeats nothing."""
-    return aiohttp.ClientSession(
-        connector=aiohttp.UnixConnector(str(path), force_close=True, limit=0),
-        timeout=aiohttp.ClientTimeout(),
-        cookie_jar=aiohttp.DummyCookieJar(),
-        auto_decompress=False,
-        skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
-        middlewares=(_once,),
-    )
-
-
-async def _once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
-    """Hide a lost connection from aiohttp, which would send a PUT or a DELETE again."""
-    try:
-        return await send(request)
-    except aiohttp.ClientConnectorError as error:
-        raise NotServedError from error
-    except (aiohttp.ClientError, ConnectionError) as error:
-        raise CutOffError from error
 
 
 async def when_served(attempt: Callable[[], Awaitable[T]], *, is_repeatable: bool) -> T:
@@ -77,11 +61,14 @@ async def when_served(attempt: Callable[[], Awaitable[T]], *, is_repeatable: boo
         NotServedError, CutOffError: see these classes.
     """
     deadline, cut_off = anyio.current_time() + TAKEOVER_SECONDS, None
+    lacks_since = inf
     while True:
         try:
             return await attempt()
         except NotServedError as error:
-            if anyio.current_time() >= deadline:
+            now = anyio.current_time()
+            lacks_since = min(lacks_since, now) if isinstance(error, NoDescriptorError) else inf
+            if now >= min(deadline, lacks_since + DESCRIPTOR_SECONDS):
                 raise (cut_off or error) from None  # an earlier attempt may have been carried out
         except CutOffError as error:
             cut_off = error

@@ -6,13 +6,15 @@ trying to get it. If a cleaner of temporary files removes a socket, the worker c
 begins again.
 """
 
+import asyncio
 import logging
 import os
 import socket
 import stat
 import tempfile
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
@@ -20,9 +22,11 @@ import anyio
 from aiohttp import web
 
 from calliope import JournalBusyError
+from calliope.runtime.background_tasks import OwnedTasks
 from calliope.runtime.forks import keep_from_children
 from calliope.runtime.threads import run_in_thread
 from replication.asgi.connecting import BACKLOG, POLLING_SECONDS, as_sent_by_client
+from replication.asgi.sockets import accept_all, served_here
 from replication.http_api.server import ENDING_SECONDS
 from replication.restarts.node_lock import try_lock
 
@@ -129,14 +133,28 @@ async def _serving(application: web.Application, path: Path) -> AsyncIterator[No
     runner = web.AppRunner(
         application, handle_signals=False, handler_cancellation=True, shutdown_timeout=ENDING_SECONDS, access_log=None
     )
-    with socket.socket(socket.AF_UNIX) as listener:  # type: ignore[attr-defined, unused-ignore]
-        keep_from_children(listener.fileno())
-        try:
-            await runner.setup()
-            await run_in_thread(lambda: path.unlink(missing_ok=True))  # the socket of the worker that served before
-            listener.bind(os.fspath(path))
-            await web.SockSite(runner, listener, backlog=BACKLOG).start()
+    try:
+        await runner.setup()
+        assert runner.server is not None
+        async with _listening(path, runner.server):
             yield
-        finally:
-            with anyio.CancelScope(shield=True):
-                await runner.cleanup()
+    finally:
+        with anyio.CancelScope(shield=True):
+            await runner.cleanup()
+
+
+@asynccontextmanager
+async def _listening(path: Path, server: web.Server) -> AsyncIterator[None]:
+    await run_in_thread(lambda: path.unlink(missing_ok=True))  # the socket of the worker that served before
+    with socket.socket(socket.AF_UNIX) as listener, served_here(path, server):  # type: ignore[attr-defined, unused-ignore]
+        keep_from_children(listener.fileno())
+        listener.bind(os.fspath(path))
+        listener.listen(BACKLOG)
+        async with OwnedTasks() as tasks:
+            tasks.start_soon(accept_all, listener, partial(tasks.start_soon, _serve, server))
+            yield
+
+
+async def _serve(server: web.Server, connection: socket.socket) -> None:
+    with suppress(OSError):  # one failed connection must not end the application
+        await asyncio.get_running_loop().connect_accepted_socket(server, connection)

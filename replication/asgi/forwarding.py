@@ -12,10 +12,17 @@ from calliope.runtime.background_tasks import single_error
 from calliope.runtime.waking import wait_forever
 from calliope.web.protocol import Message, Receive, Scope, Send
 from calliope.web.stopping import until_stopped
-from replication.asgi.connecting import OF_ONE_CONNECTION, CutOffError, NotServedError, headers_of, when_served
+from replication.asgi.connecting import (
+    OF_ONE_CONNECTION,
+    CutOffError,
+    NoDescriptorError,
+    NotServedError,
+    headers_of,
+    when_served,
+)
 
-NOT_SERVED = "no worker serves this application now; nothing was changed; try again later"
-
+_NOT_SERVED = "no worker serves this application now; nothing was changed; try again later"
+_NO_DESCRIPTOR = "this worker has too many open connections; nothing was changed; try again later"
 _CUT_OFF = "the serving worker ended before it answered; the request may or may not have been carried out"
 _EVENTS, _LINES = "text/event-stream", "application/x-ndjson"
 _NOT_PASSED_BACK = OF_ONE_CONNECTION | {"date", "server"}  # the ASGI server adds its own
@@ -56,8 +63,8 @@ async def forward_request(session: aiohttp.ClientSession, url: URL, scope: Scope
             tasks.start_soon(end_with_client)
             try:
                 answer = await when_served(attempt, is_repeatable=is_whole and scope["method"] in ("GET", "HEAD"))
-            except NotServedError:
-                await refuse(scope, send, 503, NOT_SERVED)
+            except NotServedError as error:
+                await refuse_for_now(scope, send, error)
             except CutOffError:
                 await refuse(scope, send, 502, _CUT_OFF)
             else:
@@ -91,13 +98,23 @@ async def _pass_back(answer: aiohttp.ClientResponse, send: Send) -> None:
     await send({"type": "http.response.body", "body": unsent if answer.content.at_eof() else b""})
 
 
-async def refuse(scope: Scope, send: Send, status: int, reason: str) -> None:
+async def refuse_for_now(scope: Scope, send: Send, error: NotServedError | CutOffError) -> None:
+    """Answer with 503, because a request or a WebSocket handshake has not reached the application."""
+    if not isinstance(error, NoDescriptorError):
+        await refuse(scope, send, 503, _NOT_SERVED)
+        return
+    # An idle connection would keep the descriptor that other requests wait for. HTTP/2 forbids this header.
+    closes = scope["type"] == "http" and scope.get("http_version", "1.1") == "1.1"
+    await refuse(scope, send, 503, _NO_DESCRIPTOR, *([(b"connection", b"close")] if closes else []))
+
+
+async def refuse(scope: Scope, send: Send, status: int, reason: str, *more_headers: tuple[bytes, bytes]) -> None:
     """Answer a request or a WebSocket handshake with an error in JSON."""
     kind = "http" if scope["type"] == "http" else "websocket.http"
     if kind != "http" and "websocket.http.response" not in (scope.get("extensions") or {}):
         await send({"type": "websocket.close"})  # such a server can only answer with 403
         return
     body = msgspec.json.encode({"error": reason})
-    headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(body))]
+    headers = [(b"content-type", b"application/json"), (b"content-length", b"%d" % len(body)), *more_headers]
     await send({"type": f"{kind}.response.start", "status": status, "headers": headers})
     await send({"type": f"{kind}.response.body", "body": body})

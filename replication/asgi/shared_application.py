@@ -10,9 +10,10 @@ import anyio
 from calliope.runtime.background_tasks import single_error
 from calliope.web.lifespans import supervised
 from calliope.web.protocol import Receive, Scope, Send, raw_path_below_mount
-from replication.asgi.connecting import POLLING_SECONDS, session_at, url_of
+from replication.asgi.connecting import POLLING_SECONDS, url_of
 from replication.asgi.election import Opened, private_socket, serve_when_elected
 from replication.asgi.forwarding import forward_request, refuse
+from replication.asgi.sockets import session_at
 from replication.asgi.websockets import forward_websocket
 
 

@@ -9,7 +9,7 @@ from calliope.runtime.background_tasks import single_error
 from calliope.web.protocol import Receive, Scope, Send
 from calliope.web.stopping import until_stopped
 from replication.asgi.connecting import CutOffError, NotServedError, headers_of, when_served
-from replication.asgi.forwarding import NOT_SERVED, refuse
+from replication.asgi.forwarding import refuse, refuse_for_now
 
 _ONLY_REPORTED = (0, 1005, 1006, 1015)
 """Close codes that say that there was none. They must not be sent (RFC 6455, section 7.4.1)."""
@@ -30,8 +30,8 @@ async def forward_websocket(
     except aiohttp.WSServerHandshakeError as error:
         await refuse(scope, send, max(error.status, 400), f"the WebSocket was refused with the status {error.status}")
         return
-    except NotServedError, CutOffError:
-        await refuse(scope, send, 503, NOT_SERVED)
+    except (NotServedError, CutOffError) as error:
+        await refuse_for_now(scope, send, error)
         return
     code: int = WSCloseCode.GOING_AWAY
     closing: tuple[int, str] | None = WSCloseCode.SERVICE_RESTART, ""

@@ -1,0 +1,51 @@
+"""The node's side of `SharedUpdatesInlet`. It sends updates only when the worker asks, so a slow reader skips values.
+
+    question    how many updates the worker wants, and the place of its copy of the followed key
+    answer      one list: the next update, and others that are ready
+
+A worker of 0.14.0 sends empty questions, and gets one update for each. A node of 0.14.0 answers every question so.
+"""
+
+from contextlib import aclosing
+from typing import Any
+
+from replication.asgi.channel import Channel
+from replication.asgi.copies import Place, plain_since
+from replication.keys.following.updates import EndOfPresent, PrefixUpdatesInlet, UnreadableKey, Update
+from replication.keys.replicator import Replicator
+
+BATCH_BYTES = 256 * 1024
+"""An answer ends with the update that reaches this size."""
+
+
+async def send_updates(replicator: Replicator, channel: Channel, key: str | None, prefix: str | None) -> None:
+    """Answer the questions of a worker that follows a key or a prefix, until it leaves."""
+    following, cache = replicator._following, replicator._machinery.keys.cache  # noqa: SLF001 - not for users
+
+    def plain(update: Update | EndOfPresent | UnreadableKey, place: Place | None) -> tuple[Any, ...]:
+        if isinstance(update, EndOfPresent):
+            return ()
+        if isinstance(update, UnreadableKey):
+            return update.key, update.error.actual, update.error.reason
+        return update.key, plain_since(place, update.value, cache.peek(update.key)), update.origin, update.is_deleted
+
+    inlet = (
+        following.inlet(key or "", end_of_present=True)
+        if prefix is None
+        else following.prefix_inlet(prefix, end_of_present=True, unreadable="yield")
+    )
+    async with aclosing(inlet):
+        while True:
+            question = await channel.receive()
+            count, place = question or (1, None)
+            batch = [plain(*await inlet.pull(1), place)]
+            if isinstance(inlet, PrefixUpdatesInlet):
+                room = BATCH_BYTES - _size_of(batch[0])
+                while len(batch) < count and room > 0 and (ready := await inlet.ready()):
+                    batch.append(plain(*ready, None))
+                    room -= _size_of(batch[-1])
+            await (channel.send(batch) if question else channel.send(*batch[0]))
+
+
+def _size_of(plain: tuple[Any, ...]) -> int:
+    return len(plain[1][1]) if len(plain) == 4 else 0

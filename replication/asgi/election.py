@@ -14,7 +14,6 @@ import stat
 import tempfile
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
-from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
@@ -151,7 +150,7 @@ async def _listening(path: Path, server: web.Server) -> AsyncIterator[None]:
         listener.bind(os.fspath(path))
         listener.listen(BACKLOG)
         async with OwnedTasks() as tasks:
-            tasks.start_soon(accept_all, listener, partial(tasks.start_soon, _serve, server))
+            tasks.start_soon(accept_all, listener, lambda connection: tasks.start_soon(_serve, server, connection))
             yield
 
 

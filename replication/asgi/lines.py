@@ -8,11 +8,11 @@ carries one, which is all that 0.14.0 knows. So no handshake is needed, and a ta
 """
 
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 import anyio
 from anyio.abc import SocketAttribute, TaskGroup
@@ -29,7 +29,7 @@ from replication.asgi.sockets import accept_all, connection_to
 LINKS = "links"
 """The name of the socket at which a node takes many calls on one connection."""
 
-Answer = Callable[[Lane], Awaitable[None]]
+Answer = Callable[[Lane], Coroutine[Any, Any, None]]
 """Carries out a call, and closes its lane."""
 
 
@@ -129,4 +129,4 @@ async def listening(path: Path, answer: Answer) -> AsyncIterator[None]:
 
 
 def _start_link(tasks: TaskGroup, answer: Answer, connection: socket.socket, *, is_single: bool) -> None:
-    tasks.start_soon(Link(connection, is_single=is_single).run, partial(tasks.start_soon, answer))
+    tasks.start_soon(Link(connection, is_single=is_single).run, lambda lane: tasks.start_soon(answer, lane))

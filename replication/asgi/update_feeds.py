@@ -38,11 +38,11 @@ async def send_updates(replicator: Replicator, channel: Channel, key: str | None
         while True:
             question = await channel.receive()
             count, place = question or (1, None)
-            batch = [plain(*await inlet.pull(1), place)]
+            batch = [plain((await inlet.pull(1))[0], place)]
             if isinstance(inlet, PrefixUpdatesInlet):
                 room = BATCH_BYTES - _size_of(batch[0])
                 while len(batch) < count and room > 0 and (ready := await inlet.ready()):
-                    batch.append(plain(*ready, None))
+                    batch.append(plain(ready[0], None))
                     room -= _size_of(batch[-1])
             await (channel.send(batch) if question else channel.send(*batch[0]))
 

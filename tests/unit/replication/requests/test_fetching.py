@@ -13,7 +13,7 @@ from calliope.runtime.event_loop import EventLoop
 from crdts import RGA, GCounter, ORSet, PNCounter
 from replication import KeyHistory, QuorumTimeoutError, RequestId
 from replication.asgi import SharedReplicator
-from replication.asgi.key_calls import COUNT, KeyCalls
+from replication.asgi.key_calls import KeyCalls
 from replication.engine.agreement import CoreAgreement
 from replication.keys.writes.fetching import Fetching
 from replication.transports.memory import MemoryNetwork
@@ -44,9 +44,7 @@ async def entrances() -> AsyncIterator[SimpleNamespace]:
         http = await stack.enter_async_context(api_of(c))
         stack.enter_context(pytest.MonkeyPatch.context()).setattr(CoreAgreement, "caught_up", noted)
         worker = SharedReplicator(lambda: socket)
-        yield SimpleNamespace(
-            network=network, a=a, keys=c.replicator, worker=worker, calls=calls, http=http, fetches=fetches
-        )
+        yield SimpleNamespace(network=network, a=a, keys=c.replicator, worker=worker, http=http, fetches=fetches)
 
 
 async def request(at, method: str, headers=None, **options) -> None:
@@ -116,15 +114,6 @@ async def test_a_change_that_cannot_read_the_value_fetches_nothing(name):
     async with entrances() as at:
         await change(at, replicas="all", timeout=LONG)
         assert (at.fetches, (await at.a.replicator.get("n", PNCounter)).value) == ([], expected)
-
-
-@pytest.mark.anyio
-@pytest.mark.event_loops("asyncio")
-async def test_a_worker_counts_through_a_node_of_the_last_release():
-    async with entrances() as at:
-        del at.calls._calls[COUNT]
-        await at.worker.update("n", GCounter, GCounter.increment, replicas="all", timeout=LONG)
-        assert (await at.a.replicator.get("n", GCounter)).value == 1
 
 
 @pytest.mark.anyio

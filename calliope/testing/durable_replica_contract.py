@@ -80,6 +80,21 @@ class DurableReplicaContract:
             await first.aclose()
             await second.aclose()
 
+    async def test_the_vector_has_written_events_and_all_before_them(
+        self, tmp_path: Path, anyio_backend: object
+    ) -> None:
+        # A write waits until a quorum holds this vector. With an older one, it would be confirmed too early.
+        first, second = await self.open_store(tmp_path), await self.open_store(tmp_path)
+        try:
+            await first.use_log("berlin~1")
+            for number in range(1, 4):
+                await second.receive(entries_of("paris~1", *range(1, number + 1)))
+                await first.append_replicated(append_of("s", b"1", kind="replicated"), writing_of())
+                assert first.vector == {"berlin~1": number, "paris~1": number}
+        finally:
+            await first.aclose()
+            await second.aclose()
+
     async def test_the_tail_sees_what_another_store_of_the_journal_writes(
         self, tmp_path: Path, anyio_backend: object
     ) -> None:

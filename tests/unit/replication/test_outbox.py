@@ -58,3 +58,21 @@ async def test_closing_ends_all_waiting_with_the_reason():
     assert reasons == ["enough"]
     with pytest.raises(ConnectionLostError, match="enough"):
         await outbox.next()
+
+
+async def test_only_a_small_message_that_no_other_precedes_is_passed_on():
+    def pass_on(message):
+        offered.append(message)
+        return message != Heartbeat(1)
+
+    outbox, offered = Outbox(), []
+    for refused in (Heartbeat(1), of_size(outboxes.PASSED_BYTES_MAX)):
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(outbox.next, pass_on)
+            await anyio.wait_all_tasks_blocked()
+            for message in (Heartbeat(0), refused, Heartbeat(2)):
+                assert outbox.put(message)
+        assert await outbox.next() == Heartbeat(2)
+        outbox.put(Heartbeat(3))  # the sender is busy with an earlier message
+        assert await outbox.next() == Heartbeat(3)
+    assert offered == [Heartbeat(0), Heartbeat(1), Heartbeat(0)]

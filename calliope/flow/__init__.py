@@ -5,50 +5,25 @@ all stages, `operators/fused.py` explains why synchronous stages cost almost not
 stages wait for several things at once, and `running/close_on_break.py` how a `break` closes everything upstream.
 """
 
-import typing
-
-from crdts.support.on_demand import offer as _offer
-
-if typing.TYPE_CHECKING:
-    from calliope.flow.clock import Clock, LoopClock, ManualClock
-    from calliope.flow.errors import (
-        BufferOverflowError,
-        EmptyStreamError,
-        FlowError,
-        RunDisposedError,
-        StreamClosedError,
-        StreamTimeoutError,
-        TooManyGroupsError,
-    )
-    from calliope.flow.flow import Flow
-    from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet
-    from calliope.flow.operators.buffering import Overflow
-    from calliope.flow.operators.queues import Queue
-    from calliope.flow.operators.retrying import Backoff
-    from calliope.flow.pipeline import Pipeline, Run
-    from calliope.flow.running.iteration import SourceIterator
-    from calliope.flow.sink import Sink
-    from calliope.flow.source import Group, QueueSource, Source
-
-_offer(
-    __name__,
-    {
-        ".clock": "Clock LoopClock ManualClock",
-        ".errors": (
-            "BufferOverflowError EmptyStreamError FlowError RunDisposedError StreamClosedError"
-            " StreamTimeoutError TooManyGroupsError"
-        ),
-        ".flow": "Flow",
-        ".inlet": "CHUNK EVERYTHING Inlet",
-        ".operators.buffering": "Overflow",
-        ".operators.queues": "Queue",
-        ".operators.retrying": "Backoff",
-        ".pipeline": "Pipeline Run",
-        ".running.iteration": "SourceIterator",
-        ".sink": "Sink",
-        ".source": "Group QueueSource Source",
-    },
+lazy from calliope.flow.clock import Clock, LoopClock, ManualClock
+lazy from calliope.flow.errors import (
+    BufferOverflowError,
+    EmptyStreamError,
+    FlowError,
+    RunDisposedError,
+    StreamClosedError,
+    StreamTimeoutError,
+    TooManyGroupsError,
 )
+lazy from calliope.flow.flow import Flow
+lazy from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet
+lazy from calliope.flow.operators.buffering import Overflow
+lazy from calliope.flow.operators.queues import Queue
+lazy from calliope.flow.operators.retrying import Backoff
+lazy from calliope.flow.pipeline import Pipeline, Run
+lazy from calliope.flow.running.iteration import SourceIterator
+lazy from calliope.flow.sink import Sink
+lazy from calliope.flow.source import Group, QueueSource, Source
 
 __all__ = [
     "CHUNK",

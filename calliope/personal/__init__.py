@@ -4,15 +4,8 @@ Start reading at `marks.py`, with which classes mark their fields. `payloads.py`
 `keyring.py` keeps keys at hand, and `key_store.py` says what a key store must do.
 """
 
-import typing
-
-from crdts.support.on_demand import offer as _offer
-
-if typing.TYPE_CHECKING:
-    from calliope.personal.key_file import KeyFile
-    from calliope.personal.key_store import Key, KeyStore
-    from calliope.personal.marks import Personal, personal
-
-_offer(__name__, {".key_file": "KeyFile", ".key_store": "Key KeyStore", ".marks": "Personal personal"})
+lazy from calliope.personal.key_file import KeyFile
+lazy from calliope.personal.key_store import Key, KeyStore
+lazy from calliope.personal.marks import Personal, personal
 
 __all__ = ["Key", "KeyFile", "KeyStore", "Personal", "personal"]

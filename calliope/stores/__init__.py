@@ -3,6 +3,4 @@
 Start reading at `protocol.py` and `store.py`, then `memory/store.py`, the store that needs no database.
 """
 
-from crdts.support.on_demand import offer as _offer
-
-_offer(__name__, {})  # its modules, after a mere `import calliope`
+lazy from calliope.stores import conditions, memory, protocol, record, replica_store, searching, sqlite, store, tail  # noqa: F401 - public modules

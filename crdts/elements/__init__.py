@@ -8,39 +8,23 @@ behave like those of Python. `copies.py` and `results.py` find changes that an u
 that cheap for whole maps. `atoms.py` checks single numbers, texts and bytes.
 """
 
-import typing
-
-from crdts.support.on_demand import offer as _offer
-
-if typing.TYPE_CHECKING:
-    from crdts.elements.atoms import INT_MAX, INT_MIN
-    from crdts.elements.forms import (
-        check_element,
-        check_elements,
-        check_hashable,
-        check_value,
-        distinct,
-        freeze,
-        hashable,
-        identify,
-        in_order,
-        listed,
-        looked_up,
-        restored_item,
-        restored_items,
-        thaw,
-        written,
-    )
-
-_offer(
-    __name__,
-    {
-        ".atoms": "INT_MAX INT_MIN",
-        ".forms": (
-            "check_element check_elements check_hashable check_value distinct freeze hashable identify"
-            " in_order listed looked_up restored_item restored_items thaw written"
-        ),
-    },
+lazy from crdts.elements.atoms import INT_MAX, INT_MIN
+lazy from crdts.elements.forms import (
+    check_element,
+    check_elements,
+    check_hashable,
+    check_value,
+    distinct,
+    freeze,
+    hashable,
+    identify,
+    in_order,
+    listed,
+    looked_up,
+    restored_item,
+    restored_items,
+    thaw,
+    written,
 )
 
 __all__ = [

@@ -47,22 +47,16 @@ A feed is JSON lines (an empty line shows that the node is alive), or server-sen
 `text/event-stream`. A feed that fails ends with an event of the name `failure`.
 """
 
-import typing
-
-from crdts.support.on_demand import offer as _offer
-
-if typing.TYPE_CHECKING:
-    from replication.http_api.server import (
-        Access,
-        AccessRequest,
-        PageSettings,
-        Rights,
-        Token,
-        Tokens,
-        application,
-        serving,
-    )
-
-_offer(__name__, {".server": "Access AccessRequest PageSettings Rights Token Tokens application serving"})
+lazy from replication.http_api import server  # noqa: F401 - public modules
+lazy from replication.http_api.server import (
+    Access,
+    AccessRequest,
+    PageSettings,
+    Rights,
+    Token,
+    Tokens,
+    application,
+    serving,
+)
 
 __all__ = ["Access", "AccessRequest", "PageSettings", "Rights", "Token", "Tokens", "application", "serving"]

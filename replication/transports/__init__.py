@@ -3,13 +3,7 @@
 Start reading at `protocol.py`, which says what every transport promises.
 """
 
-import typing
-
-from crdts.support.on_demand import offer as _offer
-
-if typing.TYPE_CHECKING:
-    from replication.transports.protocol import Accept, Connection, Transport
-
-_offer(__name__, {".protocol": "Accept Connection Transport"})
+lazy from replication.transports import memory, protocol, websocket  # noqa: F401 - public modules
+lazy from replication.transports.protocol import Accept, Connection, Transport
 
 __all__ = ["Accept", "Connection", "Transport"]

@@ -23,6 +23,7 @@ class Import(NamedTuple):
     module: str
     name: str | None
     function: str | None
+    is_lazy: bool
 
 
 class Outline(NamedTuple):
@@ -41,9 +42,10 @@ def outline_of(module: str) -> Outline:
 
 def _imports_in(node: ast.AST, function: str | None) -> Iterator[Import]:
     if isinstance(node, ast.Import):
-        yield from (Import(alias.name, None, function) for alias in node.names)
+        yield from (Import(alias.name, None, function, bool(node.is_lazy)) for alias in node.names)
     elif isinstance(node, ast.ImportFrom):
-        yield from (Import("." * node.level + (node.module or ""), alias.name, function) for alias in node.names)
+        module = "." * node.level + (node.module or "")
+        yield from (Import(module, alias.name, function, bool(node.is_lazy)) for alias in node.names)
     elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
         function = node.name
     for child in ast.iter_child_nodes(node):

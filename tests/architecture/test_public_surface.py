@@ -1,6 +1,5 @@
 """The packages export exactly the names they declare, and their files follow the architecture's layout."""
 
-import ast
 import importlib
 import re
 import sys
@@ -16,12 +15,6 @@ THIRD_PARTY = {
     "nats", "opentelemetry", "psycopg", "pytest", "rich", "sqlalchemy", "trio", "typing_extensions", "zeroconf",
     "yarl", "aiosqlite", "pycrdt",
 }  # fmt: skip
-ON_DEMAND = [
-    "calliope", "calliope.domain", "calliope.flow", "calliope.inspection", "calliope.personal", "calliope.retention",
-    "calliope.stores.memory", "calliope.stores.sqlite", "crdts", "crdts.counters", "crdts.elements",
-    "crdts.json_document", "crdts.maps", "crdts.rich_text", "crdts.tree", "replication", "replication.http_api",
-    "replication.personal", "replication.records", "replication.transports",
-]  # fmt: skip
 VAGUE = {"base", "common", "helper", "helpers", "impl", "misc", "shared", "types", "util", "utils"}
 
 
@@ -49,11 +42,8 @@ def _imports() -> list[tuple[str, Import]]:
 )
 def test_dunder_all_lists_exactly_the_public_names(package):
     module = importlib.import_module(package)
-    for name in public_names(module):
-        getattr(module, name)
-    offered = {
-        name for name, value in vars(module).items() if not name.startswith("_") and not isinstance(value, ModuleType)
-    }
+    names = [name for name in vars(module) if not name.startswith("_")]
+    offered = [name for name in names if not isinstance(getattr(module, name), ModuleType)]
     assert sorted(offered) == sorted(public_names(module))
 
 
@@ -61,16 +51,10 @@ def test_every_public_module_has_dunder_all():
     assert [name for name in public_modules() if not hasattr(importlib.import_module(name), "__all__")] == []
 
 
-@pytest.mark.parametrize("package", ON_DEMAND)
-def test_type_checkers_see_the_names_that_a_program_gets(package):
-    module, seen = importlib.import_module(package), {}
-    for node in ast.walk(ast.parse(MODULES[package].read_text())):
-        for each in node.names if isinstance(node, ast.ImportFrom) else ():
-            seen[each.asname or each.name] = getattr(importlib.import_module(node.module), each.name)
-    assert {name: value for name, value in seen.items() if name[0] != "_"} == {
-        name: getattr(module, name) for name in public_names(module)
-    }
-    assert set(module.__all__) <= set(dir(module))
+def test_no_lazy_name_of_a_package_is_also_one_of_its_modules():
+    """Importing that module would replace the name."""
+    names = [(module, each) for module, each in _imports() if each.is_lazy and each.module != module]
+    assert [(module, each.name) for module, each in names if f"{module}.{each.name}" in MODULES] == []
 
 
 def test_the_names_a_user_needs_are_importable_from_the_top_level():
@@ -111,7 +95,7 @@ def test_imports_are_absolute_and_of_declared_packages():
     known = set(sys.stdlib_module_names) | set(PACKAGES) | THIRD_PARTY
     assert [(module, each) for module, each in _imports() if each.module.split(".")[0] not in known] == []
     hiding = [module for module, file in MODULES.items() if "TYPE_CHECKING:" in file.read_text()]
-    assert sorted(hiding) == sorted([*ON_DEMAND, "calliope.opening_mistakes"])  # it hides methods, not imports
+    assert hiding == ["calliope.opening_mistakes"]  # it hides methods, not imports
 
 
 def test_pytest_and_hypothesis_are_needed_by_the_test_kits_only():

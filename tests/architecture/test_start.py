@@ -2,12 +2,10 @@
 
 import subprocess
 import sys
-from importlib import import_module
-from unittest.mock import patch
 
 import pytest
 
-from tests.architecture.imports import MODULES, PACKAGES, ROOT
+from tests.architecture.imports import MODULES, PACKAGES, ROOT, outline_of
 from tests.architecture.public_names import public_modules
 
 pytestmark = pytest.mark.slow
@@ -28,6 +26,10 @@ def printed_by(program):
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.split()
+
+
+def offered_by(package):
+    return [each for each in outline_of(package).imports if f"{each.module}.".startswith(f"{package}.")]
 
 
 def test_the_packages_and_a_simple_command_import_no_large_library():
@@ -81,12 +83,35 @@ def test_a_package_has_its_modules_without_an_import():
     assert printed_by(program) == ["Source", "event", "False"]
 
 
+def test_each_public_module_is_an_attribute_of_its_package():
+    """A test kit needs an import: PyInstaller would follow a lazy one, and bundle pytest."""
+    below_other_imports = ("calliope.web.", "replication.http_api.keys.", "replication.http_api.page.")
+    modules = [name for name in public_modules() if "testing" not in name and not name.startswith(below_other_imports)]
+    # Each is looked up in the text of its package, because importing one module would add others to their packages.
+    offered = {f"{each.module}.{each.name}" for name in MODULES for each in offered_by(name)}
+    named = {each.module for name in MODULES for each in offered_by(name)}
+    assert set(modules) - offered - named - set(PACKAGES) == set()
+
+
+def test_help_needs_no_extra():
+    program = (
+        "import sys; sys.modules.update(dict.fromkeys(['alembic', 'opentelemetry', 'pycrdt', 'sqlalchemy']))\n"
+        "import inspect, calliope, crdts, replication\n"
+        "for each in calliope, calliope.domain, crdts, replication: print(bool(inspect.getmembers(each)))"
+    )
+    assert printed_by(program) == ["True"] * 4
+
+
 def test_the_stores_have_their_modules_without_an_import():
     assert printed_by("import calliope; print(calliope.stores.sqlite.SqliteStore.__name__)") == ["SqliteStore"]
 
 
 def test_threads_can_use_names_for_the_first_time_together():
-    """No package on the way imports its own modules; `crdts.support.on_demand` says why that would break threads."""
+    """No package on the way imports its own modules eagerly.
+
+    Python locks a module before it imports the module's package. If that package imported its own modules, two threads
+    would wait for each other, and Python would give one of them half a module.
+    """
     own_events = "from calliope.event import decorated_classes as of; of('calliope.x')"
     roots = {*PACKAGES, "calliope.domain"}  # a program has imported these before it uses their names
     names = "; ".join(f"from {root} import *" for root in roots)
@@ -127,12 +152,3 @@ def test_a_type_of_the_program_keeps_a_name_that_the_library_uses_too():
         "from crdts.crdt_type import crdt_type; print(crdt_type('Text').__module__)"
     )
     assert printed_by(program) == ["__main__"]
-
-
-def test_a_name_that_is_first_used_during_a_patch_is_real_afterwards(monkeypatch):
-    package = import_module("calliope")
-    real = package.Journal
-    monkeypatch.delattr(package, "Journal")
-    with patch("calliope.journal.Journal") as mock:
-        assert package.Journal is mock
-    assert package.Journal is real

@@ -6,17 +6,7 @@ explains how live queries learn of new events. `client/` talks to the server, an
 server that is only behind.
 """
 
-from importlib import import_module
-from typing import Any
+# The store needs psycopg 3, but views and relays use `client/` with any driver.
+lazy from calliope.stores.postgres.store import IDLE_SECONDS, PostgresStore
 
 __all__ = ["IDLE_SECONDS", "PostgresStore"]
-
-IDLE_SECONDS: float
-PostgresStore: Any
-
-
-def __getattr__(name: str) -> Any:
-    """Import the store only when it is used. It needs psycopg 3, but views and relays use `client/` with any driver."""
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"{__name__}.store"), name)

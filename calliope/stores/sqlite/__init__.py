@@ -5,14 +5,7 @@ Start reading at `store.py`, which combines `writer.py` and `reader.py`. `schema
 records across streams, and `removal/` removes old events.
 """
 
-import typing
-
-from crdts.support.on_demand import offer as _offer
-
-if typing.TYPE_CHECKING:
-    from calliope.stores.sqlite.lookout import POLL_IDLE_SECONDS, POLL_SECONDS
-    from calliope.stores.sqlite.store import READERS_MAX, Durability, SqliteStore
-
-_offer(__name__, {".lookout": "POLL_IDLE_SECONDS POLL_SECONDS", ".store": "READERS_MAX Durability SqliteStore"})
+lazy from calliope.stores.sqlite.lookout import POLL_IDLE_SECONDS, POLL_SECONDS
+lazy from calliope.stores.sqlite.store import READERS_MAX, Durability, SqliteStore
 
 __all__ = ["POLL_IDLE_SECONDS", "POLL_SECONDS", "READERS_MAX", "Durability", "SqliteStore"]

@@ -7,7 +7,6 @@ step at the same time.
 import logging
 from collections.abc import Collection, Mapping
 from contextlib import aclosing, suppress
-from importlib import import_module
 from secrets import token_bytes
 
 import anyio
@@ -21,6 +20,7 @@ from calliope.shared_keys.imported import imported_keys
 from calliope.shared_keys.ledger import Ledger, Receiver
 from calliope.shared_keys.stream import KeyStream, replica_id_of
 from calliope.stores.replica.log_state import is_node_log
+lazy from calliope.shared_keys import envelopes  # only a program with keys loads `cryptography`
 
 WAIT_SECONDS = 10.0
 """How long a query waits for a key that another replica must send. A live query then logs a warning and waits on."""
@@ -46,7 +46,6 @@ class SharedKeys:
         self.keyring = erasures.keyring
         self.stream = stream
         self.erasures = erasures
-        self._envelopes = import_module("calliope.shared_keys.envelopes")  # late, as in `Keyring`
         self._lock = anyio.Lock()
         self._begin()
 
@@ -129,11 +128,11 @@ class SharedKeys:
 
     def sent_to(self, receiver: Receiver, secrets: Mapping[bytes, bytes]) -> KeysSent:
         """Return the event that brings keys to a receiver."""
-        return KeysSent(receiver.id, tuple(secrets), self._envelopes.envelope_of(secrets.values(), receiver.public_key))
+        return KeysSent(receiver.id, tuple(secrets), envelopes.envelope_of(secrets.values(), receiver.public_key))
 
     def announcement(self, replica_id: str, key: Key) -> KeysWanted:
         """Return the event that makes a key the receiver of a replica."""
-        return KeysWanted(replica_id, key.id, self._envelopes.public_key_of(key.secret))
+        return KeysWanted(replica_id, key.id, envelopes.public_key_of(key.secret))
 
     def _notice(self, people: Mapping[bytes, str], held: Mapping[bytes, bytes]) -> PeopleForgotten:
         """Return the notice about people. `held` has the keys that this replica holds, each with its person."""
@@ -144,7 +143,7 @@ class SharedKeys:
     def _is_usable(self, event: KeyEvent) -> bool:
         if isinstance(event, KeysWanted):
             try:
-                self._envelopes.envelope_of((), event.public_key)
+                envelopes.envelope_of((), event.public_key)
             except ValueError:
                 _logger.error("replica %r announced an invalid public key; it is ignored", event.replica_id)
                 return False
@@ -175,5 +174,5 @@ class SharedKeys:
             key_of(secret)
             for each in sent
             if each.receiver in ours
-            for secret in self._envelopes.secrets_in(each.envelope, ours[each.receiver])
+            for secret in envelopes.secrets_in(each.envelope, ours[each.receiver])
         ]

@@ -13,7 +13,8 @@ from tests.architecture.public_names import public_modules, public_names
 THIRD_PARTY = {
     "aiohttp", "anyio", "apsw", "click", "cronsim", "cryptography", "hypothesis", "ifaddr", "msgpack", "msgspec",
     "nats", "opentelemetry", "psycopg", "pytest", "rich", "sqlalchemy", "trio", "typing_extensions", "zeroconf",
-    "yarl", "aiosqlite", "pycrdt",
+    "yarl", "aiosqlite", "pycrdt", "asyncpg", "dateutil", "django", "gevent", "greenlet", "openpyxl", "psycopg2",
+    "time_machine",
 }  # fmt: skip
 VAGUE = {"base", "common", "helper", "helpers", "impl", "misc", "shared", "types", "util", "utils"}
 

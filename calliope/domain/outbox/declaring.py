@@ -1,7 +1,8 @@
 """Declares the tables of an outbox to a `MetaData` of SQLAlchemy. They equal those of `definitions` in `rows.py`."""
 
-from importlib import import_module
 from typing import Any
+
+lazy import sqlalchemy as sql
 
 from calliope.errors import shortened
 
@@ -17,10 +18,10 @@ def declare(table: str, metadata: Any) -> None:
     """
     if not any(each.__name__ == "MetaData" for each in type(metadata).__mro__):
         raise TypeError(f"metadata must be a MetaData of SQLAlchemy, such as Base.metadata, not {shortened(metadata)}")
-    sql = import_module("sqlalchemy")
     schema, _, name = table.rpartition(".")
     final = sql.schema.conv  # no naming convention of the application changes such a name
-    options = {"schema": schema or sql.BLANK_SCHEMA}  # the statements of the outbox know no default of the `MetaData`
+    # The statements of the outbox know no default of the `MetaData`.
+    options: dict[str, Any] = {"schema": schema or sql.BLANK_SCHEMA}
     parked = sql.text("error IS NOT NULL")
     if table not in metadata.tables:
         sql.Table(

@@ -1,9 +1,10 @@
 """Finds the connection with which a session of SQLAlchemy reaches an outbox."""
 
 from contextlib import suppress
-from importlib import import_module
 from typing import Any
 from weakref import WeakKeyDictionary
+
+lazy import sqlalchemy.exc
 
 from calliope.domain.errors import OutboxError
 
@@ -26,7 +27,7 @@ def connection_of(session: Any, table: str, *, creates: bool) -> Any:
     if not binds:
         return session.connection()
     default = None
-    with suppress(import_module("sqlalchemy.exc").UnboundExecutionError):
+    with suppress(sqlalchemy.exc.UnboundExecutionError):
         default = session.get_bind()
     if default is not None and (creates or _having(session, [default], table)):
         return session.connection()

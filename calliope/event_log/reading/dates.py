@@ -8,8 +8,9 @@ A date such as 26-03-13 may also begin with its year.
 import re
 from datetime import date, datetime
 from functools import cache, lru_cache
-from importlib import import_module
 from typing import Any, ClassVar, Literal
+
+lazy import dateutil.parser
 
 from calliope.event_log.problems import TIME_FORMAT, UnclearValueError
 
@@ -126,7 +127,7 @@ def _named_date(text: str, *, is_year_first: bool) -> date:
 @cache
 def _parser() -> Any:
     try:
-        parser = import_module("dateutil.parser")
+        parser = dateutil.parser
     except ModuleNotFoundError as error:
         reason = "reading names of months requires dateutil: pip install 'calliope-streams[logs]'"
         raise UnclearValueError(reason, TIME_FORMAT) from error

@@ -5,10 +5,15 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import date, datetime, time
-from importlib import import_module
 from itertools import islice, repeat
 from operator import itemgetter
 from typing import Any, BinaryIO
+
+lazy import openpyxl.reader.excel
+lazy import openpyxl.utils.datetime
+lazy import openpyxl.worksheet._reader
+lazy import openpyxl.xml.constants
+lazy import openpyxl.xml.functions
 
 from calliope.event_log.columns import Columns, LogRow
 from calliope.event_log.problems import EventLogError
@@ -68,7 +73,7 @@ def headers_of_xlsx(file: BinaryIO) -> Iterator[list[str]]:
 
 def _sheets(file: BinaryIO) -> dict[str, Any]:
     try:
-        excel = import_module("openpyxl.reader.excel")
+        excel = openpyxl.reader.excel
     except ModuleNotFoundError:
         raise _problem("needs openpyxl: pip install 'calliope-streams[logs]'") from None
     if not file.seekable():
@@ -87,7 +92,7 @@ def _sheets(file: BinaryIO) -> dict[str, Any]:
 
 def _read_strings(reader: Any) -> None:
     """Read the shared texts. openpyxl would delete every `x005F_`, which makes new escapes."""
-    names, xml = import_module("openpyxl.xml.constants"), import_module("openpyxl.xml.functions")
+    names, xml = openpyxl.xml.constants, openpyxl.xml.functions
     if (part := reader.package.find(names.SHARED_STRINGS)) is not None:
         with reader.archive.open(part.PartName[1:]) as source:
             for _, element in xml.iterparse(source):
@@ -111,7 +116,7 @@ def _unescaped(text: str) -> str:
 
 def _with_texts_and_dates(parse_cell: Callable[[Any], Any], workbook: Any) -> Callable[[Any], Any]:
     """Return a parser of cells that also unescapes texts and converts dates."""
-    book, from_excel = vars(workbook), import_module("openpyxl.utils.datetime").from_excel
+    book, from_excel = vars(workbook), openpyxl.utils.datetime.from_excel
     dates = {index for index, style in enumerate(book["_cell_styles"]) if style.numFmtId in _EAST_ASIAN_DATES}
     dates.update(book["_date_formats"])
 
@@ -139,7 +144,7 @@ def _rows(sheet: Any) -> Iterator[tuple[Any, ...]]:
     """
     line = 0
     with sheet._get_source() as source:  # noqa: SLF001
-        parser = import_module("openpyxl.worksheet._reader").WorkSheetParser(
+        parser = openpyxl.worksheet._reader.WorkSheetParser(  # noqa: SLF001
             source,
             sheet._shared_strings,  # noqa: SLF001
             data_only=True,

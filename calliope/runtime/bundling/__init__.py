@@ -1,4 +1,4 @@
-"""The hook for PyInstaller, which finds this folder through an entry point in `pyproject.toml`.
+"""The hooks for PyInstaller, which finds this folder through an entry point in `pyproject.toml`.
 
 Start reading at `hook-crdts.py`, which lists what PyInstaller cannot find by itself.
 """

@@ -3,8 +3,10 @@
 import os
 import stat
 import sys
-from importlib import import_module
 from typing import Any, TextIO
+
+lazy import rich.console
+lazy import rich.progress  # importing it takes longer than most commands run in a script
 
 from calliope.runtime.terminal import without_controls
 
@@ -58,15 +60,14 @@ class ProgressLine:
             self.hide()
 
     def _start(self, text: str, done: int, total: int | None) -> None:
-        rich = import_module("rich.progress")  # importing it takes longer than most commands run in a script
-        console = import_module("rich.console").Console(stderr=True)
+        console = rich.console.Console(stderr=True)
         if not console.is_interactive:  # such as TERM=dumb
             return
-        bar = (rich.BarColumn(), rich.TaskProgressColumn(), rich.TimeRemainingColumn())
-        self._display = rich.Progress(
-            rich.SpinnerColumn(),
-            rich.TextColumn("{task.description}", markup=False),
-            *(bar if total else [rich.TimeElapsedColumn()]),
+        bar = (rich.progress.BarColumn(), rich.progress.TaskProgressColumn(), rich.progress.TimeRemainingColumn())
+        self._display = rich.progress.Progress(
+            rich.progress.SpinnerColumn(),
+            rich.progress.TextColumn("{task.description}", markup=False),
+            *(bar if total else [rich.progress.TimeElapsedColumn()]),
             console=console,
             transient=True,
             redirect_stdout=False,  # it would send the data to standard error

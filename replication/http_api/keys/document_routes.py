@@ -1,7 +1,6 @@
 """`/documents/{name}`: y-websocket for the documents of a node. pycrdt is imported when the first editor connects."""
 
 import logging
-from importlib import import_module
 from typing import Any
 
 from aiohttp import web
@@ -10,6 +9,7 @@ from replication.http_api.answers import RefusedRequestError
 from replication.http_api.node_key import NODE
 from replication.http_api.rights import READ_NAME, needs
 from replication.http_api.route_declarations import WEBSOCKET, Taken
+lazy from replication.http_api.keys import editors  # it needs an extra
 
 _EDITORS = web.AppKey("editors", list[Any])
 """Contains the `Editors` of the application, once it has them."""
@@ -44,7 +44,7 @@ async def edit_document(request: web.Request) -> web.StreamResponse:
     made = request.app[_EDITORS]
     if not made:
         try:
-            made.append(import_module("replication.http_api.keys.editors").Editors(request.app[NODE]))
+            made.append(editors.Editors(request.app[NODE]))
         except ModuleNotFoundError as error:
             _log.error("an editor is refused: %s", error)  # a browser does not show the answer
             raise RefusedRequestError(501, str(error)) from error
@@ -57,5 +57,5 @@ edit_document.taken = Taken((), None, is_named=True, answers=WEBSOCKET)  # type:
 
 
 async def _end(app: web.Application) -> None:
-    for editors in app[_EDITORS]:
-        await editors.end()
+    for each in app[_EDITORS]:
+        await each.end()

@@ -10,8 +10,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context, ContextVar
 from dataclasses import dataclass
-from importlib import import_module
 from typing import Any
+
+lazy import time_machine
 
 from replication.testing.application.virtual_loop import Arguments, VirtualLoop
 
@@ -38,7 +39,7 @@ class WallClockLoop(VirtualLoop):
     @contextmanager
     def travelling(self) -> Iterator[None]:
         """Control the wall clock of the process during the block."""
-        with import_module("time_machine").travel(YEAR_2027, tick=False) as self._traveller:
+        with time_machine.travel(YEAR_2027, tick=False) as self._traveller:
             self._shown_microseconds = 0
             yield
 

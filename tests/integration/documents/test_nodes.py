@@ -11,7 +11,7 @@ from pycrdt import Text
 
 from calliope.web.documents import DocumentDeletedError, document, restoring
 from replication import Node
-from replication.http_api.keys import editors
+from replication.http_api.keys import document_routes, editors
 from replication.http_api.keys.documents import KeyShelf, NodeDocuments
 from replication.http_api.server import Access, Rights, Token, Tokens, serving
 from replication.transports.memory import MemoryNetwork
@@ -209,6 +209,10 @@ async def test_an_editor_whose_right_ends_is_told_to_connect_again(monkeypatch, 
 
 
 async def test_a_node_without_the_extra_runs_and_names_it_when_an_editor_connects(monkeypatch, caplog):
+    # Earlier tests have used the name, so it becomes a lazy import again.
+    exec("lazy from replication.http_api.keys import editors", unused := {})
+    monkeypatch.setitem(vars(document_routes), "editors", unused["editors"])
+    monkeypatch.delattr(editors.__name__)
     for name in [each for each in sys.modules if each.startswith(("calliope.web.documents", editors.__name__))]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "pycrdt", None)

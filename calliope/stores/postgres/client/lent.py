@@ -6,8 +6,12 @@ closing the connection. Neither SQLAlchemy nor Django is imported here.
 
 from collections.abc import Callable
 from functools import partial
-from importlib import import_module
 from typing import Any
+
+lazy import django.db
+lazy import psycopg
+lazy import psycopg2.extras
+lazy import sqlalchemy.util
 
 from calliope.stores.postgres.client.drivers import checked_driver
 from calliope.stores.postgres.client.loans import Loan, loan_of, set_encoding
@@ -56,7 +60,7 @@ def connector_beside_pool(driver: Any) -> Callable[[], Any] | None:
     if pool is None or not isinstance(pool.conninfo, str) or callable(pool.kwargs):
         return None
     given = {name: value for name, value in (pool.kwargs or {}).items() if name not in _NOT_FOR_PROBES}
-    return partial(import_module("psycopg").connect, pool.conninfo, **given)
+    return partial(psycopg.connect, pool.conninfo, **given)
 
 
 def connect_like(database: Any) -> Any:
@@ -75,7 +79,7 @@ def connect_like(database: Any) -> Any:
 
 async def connect_like_async(engine: Any) -> Any:
     """Return a new connection of psycopg 3 or asyncpg for an `AsyncEngine`."""
-    loan = await import_module("sqlalchemy.util").greenlet_spawn(Loan, engine.sync_engine)
+    loan = await sqlalchemy.util.greenlet_spawn(Loan, engine.sync_engine)
     if engine.dialect.driver == "psycopg":
         loan.driver.prepare_threshold = None
         await loan.driver.set_autocommit(True)  # this never waits, so no cancellation can lose the loan
@@ -101,7 +105,7 @@ def _connect_like_django(connection: Any) -> Any:
     given = {**options, "host": settings["HOST"] or options.get("host", "")}
     defaults = {name: value for name, value in with_defaults(given, writable=True).items() if name not in given}
     settings.update(OPTIONS={**defaults, **options}, AUTOCOMMIT=True)
-    of_thread = import_module("django.db").connections
+    of_thread = django.db.connections
     were_open = [each for each in of_thread.all(initialized_only=True) if each.connection is not None]
     try:
         own.connect()
@@ -119,7 +123,7 @@ def _connect_like_django(connection: Any) -> Any:
 def _restore_types(connection: Any, driver: Any) -> None:
     """Undo Django's conversions: its fields decode JSON themselves, but SQLAlchemy expects that from the driver."""
     if driver.__name__ == "psycopg2":
-        import_module("psycopg2.extras").register_default_jsonb(connection)
+        psycopg2.extras.register_default_jsonb(connection)
         return
     connection.cursor_factory = driver.Cursor
     for oid in (_JSONB, _TIMESTAMPTZ):

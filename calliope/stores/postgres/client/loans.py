@@ -13,11 +13,13 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from importlib import import_module
 from typing import Any, TypeVar
 
 import anyio
 from anyio import CapacityLimiter
+lazy import psycopg
+lazy import sqlalchemy
+lazy import sqlalchemy.util
 
 from calliope.runtime.background_tasks import detached
 from calliope.runtime.threads import run_in_thread
@@ -78,8 +80,8 @@ class Loan:
 
     def __init__(self, engine: Any) -> None:
         self._pool = _copy_of(engine.pool)
-        self._connection = import_module("sqlalchemy").Connection(engine, self._pool.connect())
-        self.driver = self._connection.connection.driver_connection
+        self._connection = sqlalchemy.Connection(engine, self._pool.connect())
+        self.driver: Any = self._connection.connection.driver_connection
         try:
             self._connection.connection.commit()  # what a listener has set
         except BaseException:
@@ -124,7 +126,7 @@ class Loan:
         driver = self.driver
         is_whole = not driver.is_closed() if is_of_asyncpg(driver) else await settle(driver, self._settings)
         with anyio.move_on_after(RETURN_SECONDS):  # asyncpg waits for the server
-            await import_module("sqlalchemy.util").greenlet_spawn(self._check_in, is_whole=is_whole)
+            await sqlalchemy.util.greenlet_spawn(self._check_in, is_whole=is_whole)
 
     def _settles_in_time(self) -> bool:
         """Make the connection idle with its settings, and return whether that has worked."""
@@ -244,7 +246,7 @@ async def cancelled_once(statement: Coroutine[Any, Any, T]) -> T:
 
 def _can_cancel_in_time(driver: Any) -> bool:
     """Return whether cancelling a statement has a time limit. That needs psycopg 3.2 and libpq 17."""
-    return hasattr(driver, "cancel_safe") and import_module("psycopg").capabilities.has_cancel_safe()
+    return hasattr(driver, "cancel_safe") and psycopg.capabilities.has_cancel_safe()
 
 
 def discard(driver: Any) -> None:

@@ -19,7 +19,6 @@ Paths contain no dots of operations. So replicas that create the same dict share
 """
 
 from base64 import urlsafe_b64encode
-from enum import Enum
 from hashlib import blake2b
 from itertools import takewhile
 from typing import Any, NamedTuple, TypeAlias
@@ -39,11 +38,7 @@ DEFAULT_TIME = 0
 """The timestamp of a document's first content, which loses against every concurrent edit."""
 
 
-class _Missing(Enum):  # unlike `object()`, it is still itself in a deep copy or a pickle
-    MISSING = None
-
-
-MISSING: Any = _Missing.MISSING
+MISSING = sentinel("MISSING")
 """In place of a value, or of the content of a cell: there is none."""
 
 Changes: TypeAlias = dict[str, Any]

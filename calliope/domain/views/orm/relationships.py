@@ -14,7 +14,7 @@ from sqlalchemy.orm.exc import UnmappedColumnError
 from calliope.domain.views.orm.effects import Effects
 from calliope.domain.views.orm.guards import State
 
-_UNLOADED = object()
+_UNLOADED = sentinel("_UNLOADED")
 
 
 def outdated(held: Iterable[State], stored: Collection[State]) -> Iterator[tuple[State, str]]:

@@ -203,10 +203,7 @@ class Bench:
 
 @contextmanager
 def new_worker_threads():
-    """Keep anyio from reusing the workers of earlier loops, as it does since 4.17. Only new threads are profiled."""
-    if not hasattr(anyio_backend, "WorkerThreadPool"):
-        yield
-        return
+    """Keep anyio from reusing the workers of earlier loops. Only new threads are profiled."""
     with patch.object(anyio_backend, "_threadpool", anyio_backend.WorkerThreadPool()):
         yield
 

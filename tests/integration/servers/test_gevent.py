@@ -193,7 +193,6 @@ SECOND_JOURNAL = """
 import anyio._backends._asyncio as backend, inspect
 exec(inspect.getsource(backend).replace("_threadpool", "_renamed"), vars(backend))
 del backend._threadpool
-{}
 print(pay())
 try:
     with SyncJournal.open("other.db") as other:
@@ -205,22 +204,9 @@ print(pay())
 
 
 def test_if_anyio_renames_its_pool_only_a_second_journal_is_refused(tmp_path):
-    first, refusal, second = output_of(SECOND_JOURNAL.format(""), tmp_path).splitlines()
+    first, refusal, second = output_of(SECOND_JOURNAL, tmp_path).splitlines()
     assert (first, second) == ("1", "2")
     assert "a second SyncJournal or background loop would hang: this version of anyio has no" in refusal
-
-
-def test_an_anyio_with_workers_for_each_loop_is_not_refused(tmp_path):
-    as_before_4_17 = """
-backend._threadpool_workers = backend.RunVar("_threadpool_workers")
-class PoolOfLoop:
-    def submit(self, *arguments):
-        if backend._threadpool_workers.get(None) is None:
-            backend._threadpool_workers.set(backend.WorkerThreadPool())
-        return backend._threadpool_workers.get().submit(*arguments)
-backend._renamed = PoolOfLoop()
-"""
-    assert output_of(SECOND_JOURNAL.format(as_before_4_17), tmp_path).split() == ["1", "opened", "2"]
 
 
 def test_a_patch_after_the_import_is_refused_by_name(tmp_path):

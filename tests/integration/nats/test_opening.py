@@ -1,11 +1,12 @@
 """Opening a journal on NATS: URLs, logins, rights, servers and streams that are accepted or rejected."""
 
 import asyncio
+import runpy
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 import trustme
-from nats.aio.client import Client
 
 from calliope import (
     Journal,
@@ -14,6 +15,7 @@ from calliope import (
     UntypedEvent,
 )
 from calliope.stores.nats import NatsStore
+from calliope.stores.nats.client import server_client
 from calliope.testing.requests import append_of
 from tests.helpers.nats import OwnServer, own_server, url_of_journal
 from tests.integration.nats.server_requests import PATIENCE_SECONDS, asked, name_in
@@ -73,10 +75,14 @@ async def test_a_connection_may_be_encrypted(tmp_path: Path, monkeypatch: pytest
             await NatsStore.open(url)
 
 
-@pytest.mark.parametrize("is_old_library", [False, True])
-async def test_with_tls_a_server_without_it_gets_no_byte(monkeypatch: pytest.MonkeyPatch, is_old_library: bool) -> None:
-    if is_old_library:  # nats-py 2.15 and 2.16 encrypt only if the server demands it
-        monkeypatch.setattr(Client, "_tls_required", property(lambda _: False, lambda _, value: None), raising=False)
+@pytest.mark.parametrize(("version", "is_refused"), [("2.16.0", True), ("2.17.0", False), ("0.0.0", False)])
+def test_a_nats_py_that_can_send_clear_text_is_refused(monkeypatch, version, is_refused) -> None:
+    monkeypatch.setattr("nats.aio.client.__version__", version)
+    with pytest.raises(ImportError, match=r"needs nats-py 2\.17") if is_refused else nullcontext():
+        runpy.run_path(server_client.__file__)
+
+
+async def test_with_tls_a_server_without_it_gets_no_byte() -> None:
     received = asyncio.Queue[bytes]()
 
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -71,7 +71,7 @@ class Servers:
 
     async def limit_of_new_login(self) -> int:
         """Return the `max_payload` that the current server gives a new client; 0 if it accepts none."""
-        client = ServerClient(needs_tls=self._address.encrypted)
+        client = ServerClient()
         with brief_connections():
             try:
                 await self._log_in(client, self._order[0], CONNECT_SECONDS)
@@ -134,7 +134,7 @@ class Servers:
             await client.flush()  # the server sends an account's `max_payload` after the login, before this answer
 
     async def _new_client(self, server: str, seconds: float) -> ServerClient:
-        client = ServerClient(needs_tls=self._address.encrypted)
+        client = ServerClient()
         self.last_error = ""
         try:
             await self._log_in(client, server, seconds)

@@ -68,7 +68,8 @@ class _Probe:
     __slots__ = ("found", "value")
 
     def __init__(self, value: Any) -> None:
-        self.value, self.found = value, ABSENT
+        self.value = value
+        self.found: Any = ABSENT
 
     def __hash__(self) -> int:
         return hash(self.value)

@@ -87,7 +87,7 @@ $(VENV)-older/.ready: pyproject.toml $(OLDER) tests/helpers/older_project.txt te
 	PIP_BUILD_CONSTRAINT=$(LOCK) $(VENV)-older/bin/python -m tests.helpers.older_project
 	@touch $@
 
-$(VENV)-windows/.ready: $(LOCK) tests/windows/set_up.sh
+$(VENV)-windows/.ready: $(LOCK) tests/windows/set_up.sh tests/windows/new_names.py
 	bash tests/windows/set_up.sh $(VENV)-windows
 	@touch $@
 

@@ -9,7 +9,8 @@
 set -euo pipefail
 mkdir -p "${1:?usage: set_up.sh FOLDER}"
 folder=$(realpath "$1")
-lock=$(realpath "$(dirname "$0")/../../constraints.txt")
+here=$(realpath "$(dirname "$0")")
+lock=$here/../../constraints.txt
 command -v micromamba >/dev/null || { echo "CPython for Windows comes from conda-forge: install micromamba" >&2; exit 2; }
 cd "$folder"
 
@@ -19,17 +20,15 @@ if ! command -v wine >/dev/null || ! command -v objcopy >/dev/null; then
   $as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends wine wine64 binutils
 fi
 
-# 3.14 is the newest build for Windows that we could get from conda-forge.
+# 3.14 is the newest build for Windows that we could get from conda-forge. With 3.15, delete new_names.py
+# and the copy in under_wine.py.
 [ -e cpython/python.exe ] || micromamba create -y -q --platform win-64 -p "$folder/cpython" -c conda-forge python=3.14
 rm -rf cpython/lib cpython/bin  # a pip for Linux; Windows takes "lib" and "Lib" for one name
 
-# Python does without these functions, which Wine 8 lacks. Of what is new in Python 3.15, Calliope uses only `TypeForm`.
+# Python does without these functions, which Wine 8 lacks.
 rm -f cpython/DLLs/_wmi.pyd
-cat >cpython/Lib/sitecustomize.py <<'END'
-import _winapi, typing, typing_extensions
-del _winapi.CopyFile2
-typing.TypeForm = typing_extensions.TypeForm
-END
+echo 'import _winapi; del _winapi.CopyFile2' >cpython/Lib/sitecustomize.py
+cat "$here/new_names.py" >>cpython/Lib/sitecustomize.py
 
 # pip judges markers by this machine, so what only Windows needs is named: cffi, colorama, tzdata.
 python3 -m pip install -q --no-compile --no-warn-conflicts --upgrade --constraint "$lock" \

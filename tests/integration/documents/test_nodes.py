@@ -209,13 +209,13 @@ async def test_an_editor_whose_right_ends_is_told_to_connect_again(monkeypatch, 
 
 
 async def test_a_node_without_the_extra_runs_and_names_it_when_an_editor_connects(monkeypatch, caplog):
-    # Earlier tests have used the name, so it becomes a lazy import again.
-    exec("lazy from replication.http_api.keys import editors", unused := {})
-    monkeypatch.setitem(vars(document_routes), "editors", unused["editors"])
     monkeypatch.delattr(editors.__name__)
     for name in [each for each in sys.modules if each.startswith(("calliope.web.documents", editors.__name__))]:
         monkeypatch.delitem(sys.modules, name)
     monkeypatch.setitem(sys.modules, "pycrdt", None)
+    # Earlier tests have used the name, so it becomes a lazy import again.
+    exec("lazy from replication.http_api.keys import editors", unused := {})
+    monkeypatch.setitem(vars(document_routes), "editors", unused["editors"])
     async with (
         Node.open("memory://", replica_id="a") as node,
         serving(node, "127.0.0.1:0", Tokens(admit_all=True)) as url,

@@ -10,9 +10,11 @@ import sys
 import warnings
 from collections.abc import Callable
 from concurrent.futures import Future
-from importlib import import_module
 from typing import Any
 from weakref import WeakKeyDictionary
+
+lazy import gevent.event
+lazy import greenlet
 
 
 def has_gevent_threads() -> bool:
@@ -37,7 +39,6 @@ def start_real_thread(run: Callable[[], None]) -> None:
     """Call a function in a new thread of the operating system, in which each greenlet has its own running loop."""
 
     def work() -> None:
-        gevent = import_module("gevent")
         loops = WeakKeyDictionary[Any, asyncio.AbstractEventLoop | None]()
 
         def on_switch(_: str, greenlets: tuple[Any, Any]) -> None:
@@ -45,7 +46,7 @@ def start_real_thread(run: Callable[[], None]) -> None:
             loops[left] = asyncio._get_running_loop()  # noqa: SLF001 - asyncio exports it for event loops
             asyncio._set_running_loop(loops.pop(entered, None))  # noqa: SLF001
 
-        import_module("greenlet").settrace(on_switch)  # for this thread only
+        greenlet.settrace(on_switch)  # for this thread only
         try:
             run()
         finally:
@@ -57,8 +58,7 @@ def start_real_thread(run: Callable[[], None]) -> None:
 
 def wait_in_greenlet(future: Future[Any], timeout: float | None = None) -> None:
     """Let the other greenlets run until a real thread has completed a future, or the timeout has passed."""
-    gevent = import_module("gevent")
-    is_done = import_module("gevent.event").Event()
+    is_done = gevent.event.Event()
     with gevent.get_hub().loop.async_() as watcher:  # gevent's way to be woken by another thread
         watcher.start(is_done.set)
         waking = sys.modules["gevent.monkey"].get_original("_thread", "allocate_lock")()

@@ -1,6 +1,6 @@
 """Gives a thread its own pool of anyio's workers, in a process that gevent has patched.
 
-Since 4.17, anyio shares one pool among all event loops. Under gevent, a worker is a greenlet of the thread that started
+anyio shares one pool among all event loops. Under gevent, a worker is a greenlet of the thread that started
 it. Another thread cannot wake it, and it dies with its thread. A second loop that got such a worker would hang or fail.
 anyio has no setting for this, so this module replaces the private variable that holds the pool.
 If anyio renames it, the first loop of a process still works, and further loops are refused.
@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from importlib import import_module
 from typing import Any
 
-from anyio.lowlevel import RunVar
+lazy import gevent
 
 _UNKNOWN_POOL = (
     "under gevent, a second SyncJournal or background loop would hang: this version of anyio has no"
@@ -34,7 +34,7 @@ class _PoolOfThread:
         self.shared = shared
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(_pools.get(import_module("gevent").get_hub(), self.shared), name)
+        return getattr(_pools.get(gevent.get_hub(), self.shared), name)
 
 
 @contextmanager
@@ -46,15 +46,12 @@ def own_worker_pool() -> Iterator[None]:
     """
     backend = vars(import_module("anyio._backends._asyncio"))
     if "_threadpool" not in backend:
-        # Before 4.17, each loop has its own workers.
-        is_shared = not any(isinstance(value, RunVar) and "workers" in name for name, value in backend.items())
-        if is_shared and _first_loops.setdefault(os.getpid(), this := object()) is not this:
+        if _first_loops.setdefault(os.getpid(), this := object()) is not this:
             raise RuntimeError(_UNKNOWN_POOL)
         yield
         return
     if not isinstance(shared := backend["_threadpool"], _PoolOfThread):  # anyio resets it in a forked child
         backend["_threadpool"] = _PoolOfThread(shared)
-    gevent = import_module("gevent")
     hub = gevent.get_hub()
     _pools[hub] = type(backend["_threadpool"].shared)()
     try:

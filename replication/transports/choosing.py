@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Iterable, Mapping
-from importlib import import_module
 from typing import Any
 
 from calliope.limits import checked_text
@@ -12,17 +11,14 @@ from replication.transports.deferred import DeferredTransport
 from replication.transports.handshake import identity
 from replication.transports.protocol import Transport
 from replication.transports.proxies import Proxies
-
-# Imported when it is needed: aiohttp takes as long to import as all the rest.
-_WEBSOCKET = "replication.transports.websocket"
+lazy from replication.transports import websocket  # aiohttp takes as long to import as all the rest
 
 
 def websocket_transport(replica_id: str, cluster: str, peers: Iterable[str], options: Mapping[str, Any]) -> Transport:
     """Return a `WebSocketTransport` with these options, after checking that it can dial the peers."""
 
     def make() -> Transport:
-        made: Transport = import_module(_WEBSOCKET).WebSocketTransport(replica_id, cluster=cluster, **options)
-        return made
+        return websocket.WebSocketTransport(replica_id, cluster=cluster, **options)
 
     dialled = [*map(parsed_peer, peers)]
     checked_replica_id(replica_id)
@@ -48,7 +44,7 @@ def is_websocket(transport: Transport) -> bool:
     """Return whether a transport is a `WebSocketTransport`, or stands for one."""
     if isinstance(transport, DeferredTransport):
         return True
-    return _WEBSOCKET in sys.modules and isinstance(transport, import_module(_WEBSOCKET).WebSocketTransport)
+    return "replication.transports.websocket" in sys.modules and isinstance(transport, websocket.WebSocketTransport)
 
 
 def checked_address(transport: Transport, address: str) -> str:

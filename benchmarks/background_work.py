@@ -87,7 +87,7 @@ class Rig(NamedTuple):
         await asyncio.sleep(self.work_seconds)
         self.count()
 
-    async def queries(self, stack: AsyncExitStack) -> "Queries":
+    async def queries(self, stack: AsyncExitStack) -> Queries:
         connection = await asyncpg.connect(self.url, ssl=False, server_settings={"search_path": self.schema})
         stack.callback(connection.terminate)
         return Queries(AsyncpgDriver(connection))

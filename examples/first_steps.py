@@ -41,7 +41,7 @@ class Summary:
     lengths: Counter[str] = field(default_factory=Counter)
     latest: dict[str, str] = field(default_factory=dict)
 
-    def evolve(self, record: RecordedEvent[UntypedEvent]) -> "Summary":
+    def evolve(self, record: RecordedEvent[UntypedEvent]) -> Summary:
         self.types[record.type] += 1
         self.lengths[record.stream_id] += 1
         self.latest[record.stream_id] = record.type

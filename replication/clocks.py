@@ -43,7 +43,7 @@ class Clocks:
         now = self.now()
         return now if now >= EARLIEST_SECONDS else None
 
-    def __deepcopy__(self, memo: object) -> "Clocks":
+    def __deepcopy__(self, memo: object) -> Clocks:
         return self  # a deep copy of a value from `get` must keep the node's time
 
     def __reduce__(self) -> tuple[type[None], tuple[()]]:

@@ -22,7 +22,7 @@ HOLDING_SECONDS_MAX = 240.0
 
 
 @contextmanager
-def replica_process(path: Path, replica_id: str, peers: Sequence[str] = ()) -> Iterator["Replica"]:
+def replica_process(path: Path, replica_id: str, peers: Sequence[str] = ()) -> Iterator[Replica]:
     """Yield a replica that runs in a process of its own."""
     context = multiprocessing.get_context("spawn")
     ours, theirs = context.Pipe()

@@ -87,7 +87,7 @@ class ServerProcess:
         if not line:
             raise RuntimeError(f"the server has not started: python {' '.join(self._arguments)}")
 
-    def _spawn(self) -> "subprocess.Popen[str]":
+    def _spawn(self) -> subprocess.Popen[str]:
         command = [sys.executable, *self._arguments, "--listen", self.address]
         # An installed server has its bytecode. Without it, each start takes twice as long.
         environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}

@@ -3,12 +3,9 @@
 import time
 import tracemalloc
 from collections.abc import Callable, Sequence
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def rate(function: Callable[[T], object], arguments: Sequence[T]) -> float:
+def rate[T](function: Callable[[T], object], arguments: Sequence[T]) -> float:
     """Call a function with each argument in turn; return calls per second."""
     began = time.perf_counter()
     for argument in arguments:

@@ -131,11 +131,11 @@ class _Crowd:
             self._enough.set()
 
 
-def _receipts_into(receipts: "asyncio.Queue[float]") -> Sink[ItemAdded, None]:
+def _receipts_into(receipts: asyncio.Queue[float]) -> Sink[ItemAdded, None]:
     return Sink.for_each(lambda _: receipts.put_nowait(time.monotonic()))
 
 
-async def _warm_up(stream: EventStream[ItemAdded], receipts: "asyncio.Queue[float]") -> None:
+async def _warm_up(stream: EventStream[ItemAdded], receipts: asyncio.Queue[float]) -> None:
     for number in range(10):
         await stream.persist(item(number))
         await receipts.get()

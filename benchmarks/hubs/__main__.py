@@ -16,7 +16,7 @@ from functools import partial
 from math import ceil, inf
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, TypeVar
+from typing import Any
 
 from benchmarks.helpers.hub_system import HubSystem, TlsHubSystem
 from benchmarks.helpers.server_process import Cores
@@ -27,8 +27,6 @@ from benchmarks.hubs.phases import Plan, measure_all, measure_openings_and_write
 from benchmarks.hubs.transfers import measure_transfers, prepared_cargo
 from benchmarks.peers import installed
 from replication.spaces.descriptors import raise_limit
-
-T = TypeVar("T")
 
 PEERS = {"minimal": "minimal_server_peer", "pycrdt": "pycrdt_server_peer"}
 PARTS = "servers", "tls", "transfers"
@@ -44,7 +42,7 @@ class Runner:
     directory: Path
     has_failed: bool = False
 
-    def run(self, name: str, measure: Callable[[Path], Coroutine[Any, Any, T]]) -> T | None:
+    def run[T](self, name: str, measure: Callable[[Path], Coroutine[Any, Any, T]]) -> T | None:
         began = time.monotonic()
         try:
             with TemporaryDirectory(dir=self.directory) as folder:

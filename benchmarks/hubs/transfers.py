@@ -14,7 +14,7 @@ from functools import partial
 from math import ceil
 from pathlib import Path
 from random import Random
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from benchmarks.helpers.hub_system import HubSystem
 from benchmarks.helpers.server_process import PATIENCE_SECONDS, Cores, ServerProcess, move_to, running_on
@@ -26,8 +26,6 @@ from replication import Node
 from replication.records import Collection, File, Records
 from replication.spaces import Registry
 from tests.integration.files.machine.processes import Process
-
-T = TypeVar("T")
 
 _SPACES = {"sender": "videos", "receiver": "videos", "newcomer": "keys"}
 """The whole nodes, and the space of each."""
@@ -150,7 +148,7 @@ def _key(number: int) -> str:
     return f"key-{number:07}"
 
 
-async def _call(node: Process, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+async def _call[T](node: Process, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
     return cast(T, await asyncio.to_thread(node.call, function, *arguments))
 
 

@@ -37,7 +37,7 @@ class GroupCommit:
         self._position = 0
         self._versions = defaultdict[int, int](int)
 
-    def persist(self, stream: int, event: ItemAdded) -> "asyncio.Future[int]":
+    def persist(self, stream: int, event: ItemAdded) -> asyncio.Future[int]:
         """Return a future that gives the event's position when the event is durable."""
         written = self._loop.create_future()
         self._gathering.append((stream, time.time_ns() // 1000, _encode(event), written))

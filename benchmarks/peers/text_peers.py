@@ -4,7 +4,7 @@
 
 from collections.abc import Callable, Sequence
 from importlib.metadata import version
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 try:
     import pycrdt
@@ -15,7 +15,7 @@ try:
 except ImportError:
     loro = None  # type: ignore[assignment]
 
-Edit: TypeAlias = tuple[int, int, str]
+type Edit = tuple[int, int, str]
 
 
 class TextPeer(NamedTuple):

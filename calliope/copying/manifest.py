@@ -47,7 +47,7 @@ class SavedJournal(msgspec.Struct, frozen=True):
     position: int
 
     @classmethod
-    async def of(cls, store: EventStore) -> "SavedJournal":
+    async def of(cls, store: EventStore) -> SavedJournal:
         """Return the description of a journal as it is now."""
         return cls(store.journal_id, await head_of(store))
 

@@ -3,6 +3,8 @@
 Based on Eric Evans and Martin Fowler, "Specifications" (1997), with reasons added.
 """
 
+# ruff: noqa: UP046, UP047 - only a `TypeVar` can state a variance
+
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Generic, TypeVar
@@ -63,17 +65,17 @@ class Specification(Generic[Candidate_contra]):
         if not verdict.is_satisfied:
             raise Rejection(*verdict.reasons)
 
-    def __and__(self, other: "Specification[Candidate_contra]") -> "Specification[Candidate_contra]":
+    def __and__(self, other: Specification[Candidate_contra]) -> Specification[Candidate_contra]:
         if not isinstance(other, Specification):
             return NotImplemented
         return Specification(lambda candidate: _conjunction(self.judge(candidate), other.judge(candidate)))
 
-    def __or__(self, other: "Specification[Candidate_contra]") -> "Specification[Candidate_contra]":
+    def __or__(self, other: Specification[Candidate_contra]) -> Specification[Candidate_contra]:
         if not isinstance(other, Specification):
             return NotImplemented
         return ~(~self & ~other)  # De Morgan's law, which gives the right reasons too
 
-    def __invert__(self) -> "Specification[Candidate_contra]":
+    def __invert__(self) -> Specification[Candidate_contra]:
         return Specification(lambda candidate: _opposite(self.judge(candidate)))
 
 

@@ -1,16 +1,12 @@
 """Decodes events of all streams as the classes that a reader asks for, unless an event could be of another class."""
 
-from typing import Generic, TypeVar
-
 from calliope.errors import UnknownEventTypeError
 from calliope.events.codec import EventCodec
 from calliope.events.names_in_use import NamesInUse
 from calliope.stores.record import StoredRecord, StoredType
 
-E = TypeVar("E")
 
-
-class AcrossStreams(Generic[E]):
+class AcrossStreams[E]:
     """Decodes events like a codec, after it has checked that a stored name belongs to only one class.
 
     Args:

@@ -1,18 +1,16 @@
 """Upcasters: functions that convert payloads of an old schema version to the next one, until they fit the class."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from calliope.event import EventDefinition, Upcast, definition_of, type_attribute
-
-U = TypeVar("U", bound=Upcast)
 
 
 class UpcasterError(Exception):
     """An upcaster raised an error, which is the cause of this one."""
 
 
-def upcast(event_class: type, *, from_version: int) -> Callable[[U], U]:
+def upcast[U: Upcast](event_class: type, *, from_version: int) -> Callable[[U], U]:
     """Register an upcaster: a function that converts payloads of one schema version to the next one.
 
     The function takes and returns the payload as plain data (a dict of fields). It runs when an old event is read; the

@@ -15,19 +15,16 @@ from copy import deepcopy
 from dataclasses import fields, is_dataclass
 from functools import cached_property
 from itertools import chain
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.inlet import Inlet
 from calliope.flow.used_iterators import InputGoneError
 
-S = TypeVar("S")
-T = TypeVar("T")
-
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 
 
-class FirstState(Generic[S]):
+class FirstState[S]:
     """The first state of all runs of one recipe.
 
     Args:
@@ -66,7 +63,7 @@ class FirstState(Generic[S]):
         """End a run."""
         self._running -= 1
 
-    def watching(self, inlet: Inlet[T]) -> Inlet[T]:
+    def watching[T](self, inlet: Inlet[T]) -> Inlet[T]:
         """Return an inlet that is one run, and that raises the errors of `begin` and `check`."""
         return inlet if type(self.state) in _SCALARS else _WatchingInlet(inlet, self)
 
@@ -78,7 +75,7 @@ class FirstState(Generic[S]):
             )
 
 
-class _WatchingInlet(Supplier[T]):
+class _WatchingInlet[T](Supplier[T]):
     def __init__(self, inlet: Inlet[T], first: FirstState[Any]) -> None:
         self._inlet = inlet
         self._first = first

@@ -13,7 +13,7 @@ from weakref import WeakSet
 class Origin(Protocol):
     """An origin that keeps account of the elements that stages hold."""
 
-    def release(self, holder: "Holder", later: "Holder | None") -> None:
+    def release(self, holder: Holder, later: Holder | None) -> None:
         """Note that the elements of `holder` are now with `later`, or with the program if that is None."""
         ...
 
@@ -28,7 +28,7 @@ class Holder:
     def __init__(self) -> None:
         self.origins = WeakSet[Origin]()
 
-    def release(self, later: "Holder | None") -> None:
+    def release(self, later: Holder | None) -> None:
         """Tell the origins that the stage has passed on all elements, to the next holder or to the program."""
         for origin in self.origins:
             origin.release(self, later)

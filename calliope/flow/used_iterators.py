@@ -17,11 +17,9 @@ import weakref
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
 from itertools import chain
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from calliope.flow.errors import StreamClosedError
-
-T = TypeVar("T")
 
 ONE_RUN = "an iterator or a generator supports only one run"
 
@@ -90,7 +88,7 @@ class UsedIterators:
         outer_keeps_elements: whether the elements before an error all get from this `retry` to that one.
     """
 
-    def __init__(self, outer: "UsedIterators | None", *, outer_keeps_elements: bool) -> None:
+    def __init__(self, outer: UsedIterators | None, *, outer_keeps_elements: bool) -> None:
         self._outer = outer
         self._outer_keeps_elements = outer_keeps_elements
         self._has_failed = False
@@ -166,7 +164,7 @@ class RetriedIterator:
         self._error: Exception | None = None
         used.note(iterator)  # already now, so that an input of `merge` is among the first, whenever it ends
 
-    def watched(self, elements: Iterator[T]) -> Iterator[T]:
+    def watched[T](self, elements: Iterator[T]) -> Iterator[T]:
         """Yield the elements of a synchronous iterator."""
         try:
             for element in elements:
@@ -177,7 +175,7 @@ class RetriedIterator:
             raise
         self._check_end()
 
-    async def next(self, elements: AsyncIterator[T]) -> T:
+    async def next[T](self, elements: AsyncIterator[T]) -> T:
         """Return the next element of an asynchronous iterator."""
         try:
             element = await anext(elements)

@@ -1,9 +1,7 @@
 """What readers and writers of replicated streams need from `calliope.shared_keys`, which is itself built on streams."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Protocol
 
 Encrypt = Callable[[bytes, Sequence[str]], bytes]
 """Returns the box of a value that belongs to these subjects."""
@@ -28,7 +26,7 @@ class Arrivals(Protocol):
 class Encrypting(Protocol):
     """Encrypts with keys that other replicas receive."""
 
-    async def encoded(self, encode: Callable[[], T], replica_id: str, needs: Mapping[str, Any]) -> T:
+    async def encoded[T](self, encode: Callable[[], T], replica_id: str, needs: Mapping[str, Any]) -> T:
         """Return the result of a function that encodes events with these `Needs`. It may be called several times."""
         ...
 

@@ -9,7 +9,7 @@ The position of a setback cannot replace that check: a store that cannot tell wh
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from calliope.errors import StaleBookmarkError, shortened
 from calliope.events.bookmark import Bookmark
@@ -23,8 +23,6 @@ from calliope.stores.record import Selection
 from calliope.streams.cursors import JournalCursor
 from calliope.streams.epochs import bookmark_of
 from calliope.streams.reading import read_for
-
-R = TypeVar("R", bound=RecordedEvent[Any])
 
 _TITLE = "a query after a bookmark"
 _EXPECTED = 'after must be an int, a text from journal.bookmark, or "0" for the start, not '
@@ -43,7 +41,7 @@ async def bookmark_text(reader: WholeReader, record: RecordedEvent[Any]) -> str:
     return str(await _bookmark(reader, record, await head_of(reader), setbacks))
 
 
-def after_bookmark(
+def after_bookmark[R: RecordedEvent[Any]](
     reader: WholeReader, selection: Selection, text: str, inlet_of: Callable[[JournalCursor], Inlet[R]]
 ) -> Source[R]:
     """Return the records after a bookmark. The source raises `StaleBookmarkError` if a restore concerns its reader.
@@ -64,7 +62,7 @@ async def _bookmark(reader: WholeReader, record: RecordedEvent[Any], head: int, 
     return found.before(await reader.removals.last(head, setbacks))
 
 
-class _CheckedInlet(Generic[R]):
+class _CheckedInlet[R: RecordedEvent[Any]]:
     def __init__(
         self, reader: WholeReader, selection: Selection, start: Bookmark, inlet_of: Callable[[JournalCursor], Inlet[R]]
     ) -> None:

@@ -70,7 +70,7 @@ class Gap:
     bases: tuple[str, ...] = ()
 
     @classmethod
-    def reported_by(cls, error: EventsRemovedError) -> "Gap":
+    def reported_by(cls, error: EventsRemovedError) -> Gap:
         """Return the gap for events of which only the store's error is known."""
         return cls(
             "",
@@ -81,7 +81,7 @@ class Gap:
             sequence_number=error.through,
         )
 
-    def joined(self, other: "Gap") -> "Gap":
+    def joined(self, other: Gap) -> Gap:
         """Return the gap that includes both."""
         return replace(
             self if self.position >= other.position else other,
@@ -158,7 +158,7 @@ class Ledger:
     noted_after: int | None = None
     stamps: Stamps = ()
 
-    def with_gaps(self, gaps: Iterable[Gap]) -> "Ledger":
+    def with_gaps(self, gaps: Iterable[Gap]) -> Ledger:
         """Return the ledger with further gaps."""
         joined = {_key(gap): gap for gap in self.gaps}
         for new in gaps:
@@ -166,7 +166,7 @@ class Ledger:
             joined[_key(gap)] = joined.get(_key(gap), gap).joined(gap)
         return replace(self, gaps=tuple(joined.values()))
 
-    def with_removed(self, records: Sequence[StoredRecord], archive_id: str, *, is_traceless: bool) -> "Ledger":
+    def with_removed(self, records: Sequence[StoredRecord], archive_id: str, *, is_traceless: bool) -> Ledger:
         """Return the ledger that includes these records, whose streams have one kind."""
         tags, by_type = dict(self.tags), dict[str, list[StoredRecord]]()
         for record in records:

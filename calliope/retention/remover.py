@@ -61,7 +61,7 @@ class Removed:
     streams: int = 0
     replicated_streams: int = 0
 
-    def __add__(self, other: "Removed") -> "Removed":
+    def __add__(self, other: Removed) -> Removed:
         return Removed(
             self.events + other.events, self.streams + other.streams, self.replicated_streams + other.replicated_streams
         )

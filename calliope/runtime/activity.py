@@ -6,10 +6,7 @@ The journal cannot tell: a handler that is slow, or that waits for a service, wr
 from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import ContextVar
 from functools import wraps
-from typing import Any, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any
 
 
 class Activity:
@@ -31,7 +28,7 @@ class Activity:
 _watching: ContextVar[Activity | None] = ContextVar("calliope_activity", default=None)
 
 
-def counted(work: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+def counted[**P, T](work: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Mark a function as work. It must not wait for new events, or the host would never find it idle."""
 
     @wraps(work)

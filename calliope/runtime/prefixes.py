@@ -2,12 +2,9 @@
 
 from collections import Counter
 from collections.abc import Hashable, Iterator
-from typing import Generic, TypeVar
-
-T = TypeVar("T", bound=Hashable)
 
 
-class PrefixIndex(Generic[T]):
+class PrefixIndex[T: Hashable]:
     """Readers by their prefixes. A search takes one look-up for each length of a prefix; programs use few lengths."""
 
     def __init__(self) -> None:

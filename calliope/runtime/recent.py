@@ -1,13 +1,9 @@
 """`Recent`: a dictionary that keeps the newest entries and drops the oldest."""
 
 from collections import OrderedDict
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-class Recent(OrderedDict[K, V]):
+class Recent[K, V](OrderedDict[K, V]):
     """A dictionary that keeps only the entries that were set last.
 
     Args:

@@ -10,13 +10,10 @@ compares that number just before it writes. The number is in the context, becaus
 
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from typing import TypeVar
 
 import anyio
 
 from calliope.errors import StorageError
-
-T = TypeVar("T")
 
 REFUSED = "the journal has lost events on which this request may rely; nothing was written: read again, then repeat it"
 
@@ -55,7 +52,7 @@ class Setbacks(list[int]):
         if self and self.known_to_caller() not in (None, len(self)):
             raise SetbackError(REFUSED)
 
-    async def retry(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def retry[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Return the result of work that must not take effect twice. Repeat it only if it raises `SetbackError`."""
         while True:
             with _Attempt(self) as known:
@@ -65,7 +62,7 @@ class Setbacks(list[int]):
                     if known == len(self):  # the enclosing work is outdated
                         raise
 
-    async def restart(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def restart[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Return the result of work that can continue after a kill. At each setback, cancel it and start it again."""
         while True:
             with _Attempt(self) as known, anyio.CancelScope() as scope:

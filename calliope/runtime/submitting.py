@@ -2,14 +2,12 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 
 from calliope.errors import CalliopeError
 from calliope.runtime.which_loop import in_trio
-
-T = TypeVar("T")
 
 
 async def submitted_in_order(calls: Sequence[Callable[[], Awaitable[None]]], *, one_by_one: bool = False) -> None:
@@ -40,7 +38,7 @@ async def submitted_in_order(calls: Sequence[Callable[[], Awaitable[None]]], *, 
         raise errors[min(errors)]
 
 
-async def outcomes_of(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T | Exception]:
+async def outcomes_of[T](calls: Sequence[Coroutine[Any, Any, T]]) -> list[T | Exception]:
     """Run coroutines at the same time; return the result or the error of each, in their order.
 
     Cancellation cancels the coroutines that have not ended.
@@ -54,7 +52,7 @@ async def outcomes_of(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T | Excep
     return outcomes  # type: ignore[return-value] # the others have just been raised
 
 
-async def results_of(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
+async def results_of[T](calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
     """Run coroutines at the same time, wait for all of them, and return their results or raise the first error."""
     results = []
     for outcome in await outcomes_of(calls):
@@ -64,7 +62,7 @@ async def results_of(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
     return results
 
 
-async def _outcomes_in_trio(calls: Sequence[Coroutine[Any, Any, T]]) -> list[T | Exception]:
+async def _outcomes_in_trio[T](calls: Sequence[Coroutine[Any, Any, T]]) -> list[T | Exception]:
     outcomes: dict[int, T | Exception] = {}
 
     async def run(place: int, call: Coroutine[Any, Any, T]) -> None:

@@ -7,7 +7,6 @@ Invariant: a key is durable in the key store, and then in the ledger, before an 
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
 
 from calliope.limits import STREAM_ID_BYTES_MAX, checked_text
 from calliope.personal.forgetting import in_portions
@@ -16,8 +15,6 @@ from calliope.runtime.waking import SharedReads
 from calliope.shared_keys.events import KeysMade, NewKey, new_key, person_of
 from calliope.shared_keys.shared_keys import SharedKeys
 from calliope.shared_keys.stream import replica_id_of
-
-T = TypeVar("T")
 
 
 class WritingKeys:
@@ -29,7 +26,7 @@ class WritingKeys:
         self._lacking: set[str] = set()
         self._wanted: set[str] = set()
 
-    async def encoded(self, encode: Callable[[], T], replica_id: str, needs: Mapping[str, Need]) -> T:
+    async def encoded[T](self, encode: Callable[[], T], replica_id: str, needs: Mapping[str, Need]) -> T:
         """Return the result of `encode`. If it lacked keys, make them and call it again."""
         people = await subjects_with_keys(self._shared.keyring, needs, Need.KEY_UNLESS_FORGOTTEN)
         while True:

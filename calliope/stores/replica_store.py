@@ -74,7 +74,7 @@ class StoredState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     body: bytes
 
     @classmethod
-    def absent(cls, key: str) -> "StoredState":
+    def absent(cls, key: str) -> StoredState:
         """Return the state of a key of which nothing is left. `save_states` deletes what is stored for this key."""
         return cls(key, ABSENT, b"")
 

@@ -7,13 +7,11 @@ type, instead of a thousand calls.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
 from calliope.stores.record import StoredRecord, StoredType
-
-T = TypeVar("T")
 
 
 class TypedPayloads(NamedTuple):
@@ -27,7 +25,7 @@ class TypedPayloads(NamedTuple):
     types: Sequence[StoredType]
     arrays: dict[StoredType, bytes]
 
-    def decoded(self, decode_array: Callable[[StoredType, bytes], list[T]]) -> list[T]:
+    def decoded[T](self, decode_array: Callable[[StoredType, bytes], list[T]]) -> list[T]:
         """Return all events in order.
 
         Args:

@@ -9,17 +9,14 @@ it.
 """
 
 from collections.abc import Sequence
-from typing import Generic, TypeVar
 
 from calliope.events.recorded_event import RecordedEvent
 from calliope.flow.inlet import Inlet
 from calliope.streams.observing import Observed
 from crdts import VersionVector
 
-E = TypeVar("E")
 
-
-class ConflictInlet(Generic[E]):
+class ConflictInlet[E]:
     """Returns only those records of a stream that are conflicts.
 
     Args:

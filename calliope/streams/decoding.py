@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from itertools import repeat
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from calliope.errors import (
     EventError,
@@ -19,14 +19,11 @@ from calliope.personal.payloads import fetch_keys, key_ids_in
 from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.run import RecordRun, Run
 
-E = TypeVar("E")
-T = TypeVar("T")
-
 DECODERS_REMEMBERED_MAX = 256
 """The number of cached decoders. Handles on streams of one type share a decoder, so a handle uses little memory."""
 
 
-class Codec(Protocol[E]):
+class Codec[E](Protocol):
     """Decodes records into events: one by one, or many of one type at once.
 
     Attributes:
@@ -47,7 +44,7 @@ class Codec(Protocol[E]):
     def __hash__(self) -> int: ...
 
 
-class RecordDecoder(Generic[T]):
+class RecordDecoder[T]:
     """Decodes records into the elements of a source: events, or recorded events.
 
     Args:
@@ -112,12 +109,12 @@ UNDECODED: RecordDecoder[StoredRecord] = RecordDecoder(lambda record: record, la
 """Returns the records as they are stored."""
 
 
-def event_decoder(codec: Codec[E]) -> RecordDecoder[E]:
+def event_decoder[E](codec: Codec[E]) -> RecordDecoder[E]:
     """Return a decoder that returns only the events."""
     return _event_decoder(codec)
 
 
-def recorded_event_decoder(codec: Codec[E], journal_id: str) -> RecordDecoder[RecordedEvent[E]]:
+def recorded_event_decoder[E](codec: Codec[E], journal_id: str) -> RecordDecoder[RecordedEvent[E]]:
     """Return a decoder that returns each event with its position, id, time, tags and metadata."""
     return _recorded_event_decoder(codec, journal_id)
 
@@ -142,7 +139,7 @@ def _recorded_event_decoder(codec: Codec[Any], journal_id: str) -> RecordDecoder
     return decoder
 
 
-class Undelivered(Generic[T]):
+class Undelivered[T]:
     """Records that were read but not returned yet.
 
     They are decoded all at once. If that fails, they are decoded only as far as the consumer requests them.

@@ -5,16 +5,14 @@ so that Python's garbage collector has little to do.
 """
 
 from collections.abc import Sequence
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from calliope.events.recorded_event import PersistReply
 from calliope.runtime.submitting import outcomes_of
 from calliope.streams.write_path import Part, WritePath
 
-E = TypeVar("E")
 
-
-class PreparedWrite(NamedTuple, Generic[E]):
+class PreparedWrite[E](NamedTuple):
     """Events for one stream that are checked and encoded. `EventStream.prepared` returns it.
 
     Attributes:
@@ -26,7 +24,7 @@ class PreparedWrite(NamedTuple, Generic[E]):
     part: Part[E]
 
 
-async def persisted_together(writes: Sequence[PreparedWrite[E]]) -> list[PersistReply[E] | Exception]:
+async def persisted_together[E](writes: Sequence[PreparedWrite[E]]) -> list[PersistReply[E] | Exception]:
     """Write to several streams; return for each write the reply of `persist`, or the error that it would raise.
 
     Cancellation stops the wait, not the writes: persist them again with the same event ids.

@@ -16,7 +16,6 @@ A handle observes only what the program has got. There are three ways from a que
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Generic, TypeVar
 from weakref import WeakKeyDictionary
 
 from calliope.flow.demand import Demand, Returns, Supplier
@@ -30,8 +29,6 @@ from calliope.stores.run import Run
 from calliope.streams.decoding import RecordDecoder
 from crdts import VersionVector
 from crdts.causality.version_vector import of_one_value
-
-T = TypeVar("T")
 
 
 class Observed:
@@ -95,7 +92,7 @@ class Observed:
         return held
 
 
-class ObservingDecoder(RecordDecoder[T], Generic[T]):
+class ObservingDecoder[T](RecordDecoder[T]):
     """Decodes records into elements that count as observed when the consumer takes them.
 
     Args:
@@ -124,7 +121,7 @@ class ObservingDecoder(RecordDecoder[T], Generic[T]):
         return ObservedElements(self._decoder.decoded(records), records, self._observed)
 
 
-class ObservedElements(list[T]):
+class ObservedElements[T](list[T]):
     """A list whose elements count as observed when a consumer takes them, not when they are read: reading runs ahead.
 
     Args:
@@ -157,7 +154,7 @@ class ObservedElements(list[T]):
         self._is_noted = True
 
 
-class ObservingInlet(Supplier[T]):
+class ObservingInlet[T](Supplier[T]):
     """Gives elements to the program or to a stage, in such a way that the handle knows which the program has got.
 
     Args:

@@ -7,7 +7,6 @@ was replaced does not come back.
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 from weakref import WeakSet
 
 import anyio
@@ -16,8 +15,6 @@ from calliope.errors import StorageError
 from calliope.stores.postgres.client.outages import causes_of, says_disconnected
 from calliope.stores.retry import UnavailableError
 from calliope.stores.tail import Tail
-
-T = TypeVar("T")
 
 OUTAGE_SECONDS = 0.5
 """The pause after a read that has waited in vain for the server."""
@@ -28,7 +25,7 @@ _reported = WeakSet[Tail]()
 _logger = logging.getLogger(__name__)
 
 
-async def outlasting(tail: Tail, read: Callable[[], Awaitable[T]]) -> T:
+async def outlasting[T](tail: Tail, read: Callable[[], Awaitable[T]]) -> T:
     """Return the result of a read of the journal with this tail. Repeat the read while a server is unavailable."""
     has_reported = False
     try:

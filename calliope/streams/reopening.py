@@ -1,18 +1,15 @@
 """`reopened_at_setbacks`: lets a reader with numbers or ids of its own decide where it continues after a setback."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Generic, TypeVar
 
 from calliope.flow import Inlet, Source
 from calliope.stores.tail import Tail
 
-T = TypeVar("T")
-
-Again = Callable[[T | None, int], Awaitable[Source[T]]]
+type Again[T] = Callable[[T | None, int], Awaitable[Source[T]]]
 """Gets the last element, if there was one, and the last position that is left. Returns what follows, or raises."""
 
 
-def reopened_at_setbacks(tail: Tail, source: Source[T], again: Again[T], known: int | None = None) -> Source[T]:
+def reopened_at_setbacks[T](tail: Tail, source: Source[T], again: Again[T], known: int | None = None) -> Source[T]:
     """Yield the elements of a source. At a setback, drop what it has read ahead, and continue with another source.
 
     Args:
@@ -24,7 +21,7 @@ def reopened_at_setbacks(tail: Tail, source: Source[T], again: Again[T], known: 
     return Source.from_inlet(lambda: _Reopening(tail, source.open(), again, known))
 
 
-class _Reopening(Generic[T]):
+class _Reopening[T]:
     def __init__(self, tail: Tail, upstream: Inlet[T], again: Again[T], known: int | None) -> None:
         self._tail = tail
         self._upstream = upstream

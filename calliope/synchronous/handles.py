@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager
 from functools import wraps
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate
 
 import anyio
 
@@ -14,15 +14,8 @@ from calliope.streams.event_stream import EventStream
 from calliope.synchronous.iteration import SourceIterator
 from calliope.synchronous.opening import Opened, Opening
 
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
-State = TypeVar("State")
-Command = TypeVar("Command")
-Event = TypeVar("Event")
 
-
-class Attached(Generic[T]):
+class Attached[T]:
     """An asynchronous object that belongs to a journal. It is made at its first use in each process.
 
     Get one with `SyncJournal.attach`. A journal that is opened again gets a new object.
@@ -34,12 +27,14 @@ class Attached(Generic[T]):
         self._made: dict[Journal, T] = {}
         self._making: dict[Journal, anyio.Lock] = {}
 
-    def call(self, function: Callable[Concatenate[T, P], Awaitable[R]], /, *arguments: P.args, **named: P.kwargs) -> R:
+    def call[**P, R](
+        self, function: Callable[Concatenate[T, P], Awaitable[R]], /, *arguments: P.args, **named: P.kwargs
+    ) -> R:
         """Call an async function with the object and these arguments, wait for it, and return its result."""
         opened = self._opening.opened()
         return opened.bridge.call(function, self._in(opened), *arguments, **named)
 
-    def iterate(
+    def iterate[**P, R](
         self, function: Callable[Concatenate[T, P], Source[R]], /, *arguments: P.args, **named: P.kwargs
     ) -> SourceIterator[R]:
         """Call a function with the object and these arguments, and yield the elements of the source that it returns."""
@@ -65,7 +60,7 @@ class Attached(Generic[T]):
                 self._making.pop(journal, None)
 
 
-def waiting(method: Callable[Concatenate[T, P], Awaitable[R]]) -> Callable[Concatenate[Attached[T], P], R]:
+def waiting[T, **P, R](method: Callable[Concatenate[T, P], Awaitable[R]]) -> Callable[Concatenate[Attached[T], P], R]:
     """Return the synchronous form of an async method."""
 
     @wraps(method)
@@ -75,7 +70,7 @@ def waiting(method: Callable[Concatenate[T, P], Awaitable[R]]) -> Callable[Conca
     return call
 
 
-def iterating(
+def iterating[T, **P, R](
     method: Callable[Concatenate[T, P], Source[R]],
 ) -> Callable[Concatenate[Attached[T], P], SourceIterator[R]]:
     """Return the form of a method that returns an iterator in place of a source."""
@@ -87,7 +82,7 @@ def iterating(
     return iterate
 
 
-def immediate(method: Callable[Concatenate[T, P], R]) -> Callable[Concatenate[Attached[T], P], R]:
+def immediate[T, **P, R](method: Callable[Concatenate[T, P], R]) -> Callable[Concatenate[Attached[T], P], R]:
     """Return the form of a method that does not wait."""
 
     @wraps(method)
@@ -97,7 +92,7 @@ def immediate(method: Callable[Concatenate[T, P], R]) -> Callable[Concatenate[At
     return call
 
 
-class SyncEventStream(Attached[EventStream[Event]]):
+class SyncEventStream[Event](Attached[EventStream[Event]]):
     """An `EventStream` without `await`, whose queries are iterators. Get one with `SyncJournal.event_stream`."""
 
     persist = waiting(EventStream[Event].persist)
@@ -109,20 +104,20 @@ class SyncEventStream(Attached[EventStream[Event]]):
     live_records = iterating(EventStream[Event].live_records)
 
 
-class SyncRepository(Attached[Repository[State, Command, Event]]):
+class SyncRepository[State, Command, Event](Attached[Repository[State, Command, Event]]):
     """A `Repository` without `await`. Get one with `SyncJournal.repository`."""
 
     execute = waiting(Repository[State, Command, Event].execute)
     load = waiting(Repository[State, Command, Event].load)
 
 
-class SyncDecisions(Attached[Decisions[State, Command, Event]]):
+class SyncDecisions[State, Command, Event](Attached[Decisions[State, Command, Event]]):
     """`Decisions` without `await`. Get one with `SyncJournal.decisions`."""
 
     execute = waiting(Decisions[State, Command, Event].execute)
 
 
-class SyncProjection(Attached[Projection[T]]):
+class SyncProjection[T](Attached[Projection[T]]):
     """A `Projection` without `await`. Get one with `SyncJournal.projection`."""
 
     catch_up = waiting(Projection[T].catch_up)

@@ -8,7 +8,6 @@ import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import wraps
-from typing import ParamSpec, TypeVar
 
 import anyio
 from anyio.abc import TaskStatus
@@ -17,13 +16,10 @@ from calliope.runtime.background_tasks import OwnedTasks
 from calliope.web.stopping import stop_server
 from calliope.web.unsupported import warn_of_daphne
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 _log = logging.getLogger("calliope.web")
 
 
-def lifespan(opened: Callable[P, AsyncIterator[T]]) -> Callable[P, AbstractAsyncContextManager[T]]:
+def lifespan[**P, T](opened: Callable[P, AsyncIterator[T]]) -> Callable[P, AbstractAsyncContextManager[T]]:
     """Make a lifespan from an async generator function, as `contextlib.asynccontextmanager` does.
 
     If a projection, a process manager or another part fails while the service runs, the error is logged at once and the
@@ -40,7 +36,7 @@ def lifespan(opened: Callable[P, AsyncIterator[T]]) -> Callable[P, AbstractAsync
 
 
 @asynccontextmanager
-async def supervised(parts: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
+async def supervised[T](parts: AbstractAsyncContextManager[T]) -> AsyncIterator[T]:
     """Enter a context manager in a task of its own, so that its failure stops the server instead of the block."""
     has_ended, has_closed = anyio.Event(), anyio.Event()
     failures: list[Exception] = []

@@ -9,15 +9,13 @@ import sys
 from collections.abc import Callable, Collection, Iterable
 from contextvars import ContextVar
 from itertools import batched, islice
-from typing import Any, NamedTuple, NoReturn, TypeVar
+from typing import Any, NamedTuple, NoReturn
 
 import msgspec
 
 from crdts.causality.bounded import TooLargeError, encode_within
 from crdts.causality.encoded_value import EncodedValue
 from crdts.errors import UpdateInterruptedError
-
-T = TypeVar("T")
 
 VALUE_BYTES_MAX = 64 * 1024 * 1024
 """The largest list, tuple, dictionary or dataclass in a CRDT, encoded."""
@@ -52,7 +50,7 @@ class Allowance(NamedTuple):
     total_bytes: int
     copied_bytes: int = 0
 
-    def call(self, function: Callable[[T], object], value: T) -> object:
+    def call[T](self, function: Callable[[T], object], value: T) -> object:
         """Call a function that changes a value, within these limits."""
         token = _current.set(self)
         try:
@@ -113,7 +111,7 @@ def check_size(value: Any, *, is_stored: bool = True) -> None:
             raise TooLargeError(f"an update has at most {allowed.total_bytes} bytes, and this one has more")
 
 
-def few(items: Iterable[T]) -> list[T]:
+def few[T](items: Iterable[T]) -> list[T]:
     """Return items that each become an operation; raise `TooLargeError` before an iterator yields too many."""
     allowed = allowance()
     taken = list(islice(items, allowed.operations + 1))
@@ -122,7 +120,7 @@ def few(items: Iterable[T]) -> list[T]:
     return taken
 
 
-def few_distinct(items: Iterable[T]) -> Iterable[T]:
+def few_distinct[T](items: Iterable[T]) -> Iterable[T]:
     """Return what `few` does, but each item once."""
     allowed, taken = allowance(), dict[T, None]()
     for item in items:

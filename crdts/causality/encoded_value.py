@@ -39,7 +39,7 @@ class EncodedValue:
     def __hash__(self) -> int:
         return hash(self.data)
 
-    def __reduce__(self) -> tuple[type["EncodedValue"], tuple[bytes]]:
+    def __reduce__(self) -> tuple[type[EncodedValue], tuple[bytes]]:
         return EncodedValue, (self.data,)  # `has_encoded` relies on the call of `__init__`
 
     def __repr__(self) -> str:

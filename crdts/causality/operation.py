@@ -109,7 +109,7 @@ class Operation(msgspec.Struct, eq=False, gc=False):
             return counter <= self.counter
         return counter <= self.others[replica_id]
 
-    def rebased(self, base: int, shift: int, argument: Any, seen: VersionVector = NOTHING_SEEN) -> "Operation":
+    def rebased(self, base: int, shift: int, argument: Any, seen: VersionVector = NOTHING_SEEN) -> Operation:
         """Return this operation with a number that is higher by `shift`.
 
         A copy of a CRDT prepares operations with counters after `base`. Meanwhile the replica itself has made `shift`
@@ -141,7 +141,7 @@ class Operation(msgspec.Struct, eq=False, gc=False):
         return encode((FORMAT, self.replica_id, self.counter, self.others.to_dict(), *self._body()))
 
     @staticmethod
-    def from_bytes(data: bytes) -> "Operation":
+    def from_bytes(data: bytes) -> Operation:
         """Return the operation that `to_bytes` encoded.
 
         The type may be unknown here. `apply` checks whether the argument is valid for the action.
@@ -158,7 +158,7 @@ class Operation(msgspec.Struct, eq=False, gc=False):
         )
 
     @staticmethod
-    def from_payload(payload: bytes, dot: Dot, version: VersionVector) -> "Operation":
+    def from_payload(payload: bytes, dot: Dot, version: VersionVector) -> Operation:
         """Return the operation whose `payload`, `dot` and `version` were stored separately.
 
         Raises:

@@ -7,7 +7,7 @@ The sum of the version would do that too, but it falls when writers are forgotte
 
 from collections.abc import Collection, Iterable, Mapping
 from operator import lt
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from crdts.causality.columns import dump_numbers, load_numbers
 from crdts.causality.operation import Operation
@@ -15,9 +15,7 @@ from crdts.causality.packed_dots import Decoder, Encoder, Join, ReplicaTable
 from crdts.causality.version_vector import COUNTER_MAX
 from crdts.causality.wire import check_replica_id, expect
 
-T = TypeVar("T")
-
-Stamp: TypeAlias = tuple[int, str, int]
+type Stamp = tuple[int, str, int]
 """The time, the replica and the counter."""
 
 
@@ -34,7 +32,7 @@ def check_time(time: Any) -> None:
     expect(type(time) is int and 0 < time <= COUNTER_MAX, "a time")
 
 
-def joined(mine: Mapping[Stamp, T], theirs: Mapping[Stamp, T], join: Join, table: ReplicaTable) -> dict[Stamp, T]:
+def joined[T](mine: Mapping[Stamp, T], theirs: Mapping[Stamp, T], join: Join, table: ReplicaTable) -> dict[Stamp, T]:
     """Return the changes that both sides have, and those that only one side has seen."""
     pack = table.pack_dot
     kept = {stamp: each for stamp, each in mine.items() if stamp in theirs or join.unseen_there(pack(*stamp[1:]))}

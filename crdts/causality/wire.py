@@ -8,7 +8,7 @@ Plain values are None, bool, int, float, str, bytes, `EncodedValue`, tuples and 
 deep, far less than Python's recursion limit.
 """
 
-from typing import Annotated, Any, Literal, NoReturn, TypeVar
+from typing import Annotated, Any, Literal, NoReturn
 
 import msgspec
 
@@ -31,7 +31,6 @@ Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_LENGTH_MAX)]
 Counter = Annotated[int, msgspec.Meta(ge=1, le=COUNTER_MAX)]
 Counters = Annotated[dict[Name, Counter], msgspec.Meta(max_length=REPLICAS_MAX)]
 
-T = TypeVar("T")
 
 _ATOMS = frozenset({type(None), bool, int, float, str, bytes, EncodedValue})
 _BYTES = (bytes, bytearray, memoryview)
@@ -52,7 +51,7 @@ def encode(plain: Any) -> bytes:
     return _encoder.encode(plain)
 
 
-def decode(decoder: msgspec.msgpack.Decoder[T], data: bytes | memoryview) -> T:
+def decode[T](decoder: msgspec.msgpack.Decoder[T], data: bytes | memoryview) -> T:
     """Decode `data` as a value of the decoder's type.
 
     Raises:

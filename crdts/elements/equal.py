@@ -229,7 +229,7 @@ class Keyed:
             self._equals = Index(self._stores())  # type: ignore[misc] # the subclass has the slot
         return self._equals
 
-    def _inherit_index(self, earlier: "Keyed", changed: Iterable[Any]) -> None:
+    def _inherit_index(self, earlier: Keyed, changed: Iterable[Any]) -> None:
         """Share the index of an earlier copy instead of building one. `changed` has all stored keys that it lacks."""
         index = earlier._equals
         if self._equals is not None or index is None or self._has_outlived(index):

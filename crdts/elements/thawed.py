@@ -6,13 +6,13 @@ each contained at first follows from the frozen values, and is worked out only w
 
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 from crdts.causality.encoded_value import EncodedValue
 from crdts.causality.wire import encode
 from crdts.elements.typed import restored
 
-Contents: TypeAlias = list[tuple[Any, Any]]
+type Contents = list[tuple[Any, Any]]
 """Lists and dictionaries, each with a shallow copy of what it contained at first."""
 
 _COMPOUND = frozenset({tuple, dict, EncodedValue})

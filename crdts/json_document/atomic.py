@@ -7,7 +7,7 @@ As bytes, a value adds nothing to the depth of a state, and `==` tells [True] fr
 """
 
 from collections.abc import Collection, Iterable, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -21,7 +21,7 @@ _MARK = encode(("crdts.atomic", None))
 
 _decoder = msgspec.msgpack.Decoder(ext_hook=from_extension)
 
-Place: TypeAlias = tuple[str | None, ...]
+type Place = tuple[str | None, ...]
 """The keys that lead to a value, with None for any item of a list."""
 
 
@@ -54,7 +54,7 @@ def check_atomic(content: Any) -> None:
 START, TUPLE = 0, -1
 """The numbers of two types in `Edge`: that of the record, and any tuple of fixed length."""
 
-Edge: TypeAlias = tuple[int, str | bool | None, int]
+type Edge = tuple[int, str | bool | None, int]
 """The number of a type, a step, and the number of a type there. A step is a key, True for any key, or None for an item.
 
 A graph can describe a class that contains itself, which a list of places cannot. Workers send it as JSON.

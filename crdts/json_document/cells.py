@@ -21,7 +21,7 @@ Paths contain no dots of operations. So replicas that create the same dict share
 from base64 import urlsafe_b64encode
 from hashlib import blake2b
 from itertools import takewhile
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from crdts.causality.packed_dots import ReplicaTable
 from crdts.causality.wire import encode
@@ -41,7 +41,7 @@ DEFAULT_TIME = 0
 MISSING = sentinel("MISSING")
 """In place of a value, or of the content of a cell: there is none."""
 
-Changes: TypeAlias = dict[str, Any]
+Changes = dict[str, Any]
 """New contents by path; `MISSING` drops a cell."""
 
 

@@ -136,7 +136,7 @@ class Json(Crdt, type_name="crdts.Json"):  # no class has this name, so applicat
         edits = (edit for name, new in plan.texts.items() for edit in edits_by_lines(old[name], new))
         return sum(len(inserted.encode()) for _, _, inserted in edits) <= byte_count
 
-    def _change(self, change: Callable[["Draft"], object]) -> Operation:
+    def _change(self, change: Callable[[Draft], object]) -> Operation:
         """Make one operation of all that a function does to a draft and to `_texts`. It may raise before its first."""
         operation = self._clock.draft(self.type_name)
         draft, session = Draft(self), Session(self._clock.table, _TEXTS_DEPTH, operation)

@@ -30,7 +30,7 @@ class ListChange(NamedTuple):
     length: int
 
     @classmethod
-    def of(cls, partners: Partners, was_length: int, length: int) -> "ListChange":
+    def of(cls, partners: Partners, was_length: int, length: int) -> ListChange:
         """Return the change that some partners describe."""
         return cls(partners, unmoved(partners), was_length, length)
 

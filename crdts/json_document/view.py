@@ -31,11 +31,11 @@ class Node(NamedTuple):
     value: Any = MISSING
     key: str | None = None
     rank: Rank | None = None
-    children: Mapping[str, "Node"] = {}
+    children: Mapping[str, Node] = {}
     ranks: Sequence[Rank] = ()
     orphans: tuple[str, ...] = ()
 
-    def child(self, path: str) -> "Node":
+    def child(self, path: str) -> Node:
         """Return a node directly below; `NOTHING` if there is none."""
         return self.children.get(path, NOTHING)
 
@@ -69,7 +69,7 @@ class View(NamedTuple):
 
     def updated(
         self, paths: Iterable[str], contents: Callable[[str], Sequence[Any]], text: Callable[[str], str] = str
-    ) -> "View":
+    ) -> View:
         """Return the view after some cells, or their texts, have changed.
 
         Args:

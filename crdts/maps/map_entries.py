@@ -24,12 +24,12 @@ Invariants:
 from collections.abc import Callable, Collection, Iterator
 from itertools import chain
 from operator import attrgetter
-from typing import Any, Self, TypeAlias
+from typing import Any, Self
 
 from crdts.causality.clock import Dormant
 from crdts.causality.packed_dots import Dots, Join, Unsharing
 from crdts.crdt_type import CrdtType
-from crdts.elements.collecting import K, _Map
+from crdts.elements.collecting import _Map
 from crdts.elements.copies import is_watched, read_unwatched
 from crdts.elements.equal import Keyed
 
@@ -46,11 +46,11 @@ class Entry:
         self.value = value
 
 
-Entries: TypeAlias = dict[str, Entry]
+type Entries = dict[str, Entry]
 """The entries of one key, by the names of their types."""
 
 
-class _MapOfEntries(_Map[K, Any], Keyed):
+class _MapOfEntries[K = Any](_Map[K, Any], Keyed):
     """The state of an `ORMap`, and the ways to its entries."""
 
     __slots__ = ("_dormant", "_entries", "_equals", "_owned", "_read_copies", "_removed")

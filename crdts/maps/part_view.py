@@ -52,7 +52,7 @@ def _check_is_current(holder: Any) -> None:
 
 def _view_of(
     start: Any, names: tuple[Any, ...], table: ReplicaTable | None, holder: Any, key: Any, crdt_type: Any
-) -> "PartView":
+) -> PartView:
     """Return a view of a part of `holder`, to which `names` lead from `start`."""
     name, dot = holder._name_of_part(key)
     if dot is not None and _may_be_renumbered(start, *dot):
@@ -85,7 +85,7 @@ def _all_arguments(holder: Any, arguments: tuple[Any, ...], named: dict[str, Any
 
 
 def _forwarded(function: Callable[..., Any]) -> Callable[..., Any]:
-    def forward(view: "PartView", *arguments: Any) -> Any:
+    def forward(view: PartView, *arguments: Any) -> Any:
         part = view._current()
         result = function(part, *arguments)
         return view if result is part else result  # `|=` returns the part itself

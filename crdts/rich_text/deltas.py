@@ -7,15 +7,15 @@ A delta is a list of steps: `{"insert": text}`, `{"retain": count}` or `{"delete
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping
 from itertools import accumulate
-from typing import Any, TypeAlias
+from typing import Any
 
 from crdts.elements import freeze, identify
 from crdts.elements.copies import same
 from crdts.sequences.runs.difference import edits_between
 from crdts.support.shortening import shortened
 
-Delta: TypeAlias = list[dict[str, Any]]
-Attributes: TypeAlias = Mapping[str, Any]
+type Delta = list[dict[str, Any]]
+type Attributes = Mapping[str, Any]
 
 
 def extend(delta: Delta, kind: str, amount: Any, attributes: Attributes) -> None:

@@ -7,7 +7,7 @@ It is a type of its own, because one mark on a plain `Text` would make that unre
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import groupby
-from typing import Any, ClassVar, Self, TypeAlias
+from typing import Any, ClassVar, Self
 
 from crdts.causality.operation import Operation
 from crdts.causality.packed_dots import Decoder, Encoder, Join, Seen, Stable
@@ -26,7 +26,7 @@ from crdts.sequences.runs.cursor import Element, portable
 from crdts.sequences.text import Text
 from crdts.support.shortening import shortened
 
-Format: TypeAlias = dict[str, tuple[Any, bool]]
+Format = dict[str, tuple[Any, bool]]
 """For each name its stored value, and whether it grows."""
 
 UNMARKED = (None, True)

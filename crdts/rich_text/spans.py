@@ -12,17 +12,17 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
 from heapq import heappop, heappush
 from itertools import pairwise
-from typing import Any, NamedTuple, Self, TypeAlias
+from typing import Any, NamedTuple, Self
 
 from crdts.causality.stamps import Stamp
 from crdts.sequences.runs.cursor import Element, element_in
 from crdts.sequences.runs.run import END, START
 from crdts.sequences.runs.sequence import RunSequence
 
-Anchor: TypeAlias = tuple[int, bool]
+type Anchor = tuple[int, bool]
 """An element, and whether the place is after it."""
 
-Winners: TypeAlias = Mapping[str, Stamp]
+type Winners = Mapping[str, Stamp]
 """For each name, the mark that wins."""
 
 _ENDS: tuple[Anchor, Anchor] = ((START, True), (END, False))

@@ -1,11 +1,9 @@
 """Sequences. If replicas insert at one place concurrently, their insertions do not interleave."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
-from typing import Any, ClassVar, Self, TypeVar
+from typing import Any, ClassVar, Self
 
 from crdts.causality.allowance import few
 from crdts.causality.operation import Operation
@@ -47,8 +45,6 @@ from crdts.sequences.runs.settling import Covers, can_settle, settle
 from crdts.sequences.runs.store import Range
 from crdts.sequences.runs.tidying import forget, thoroughly_unneeded
 from crdts.sequences.runs.unbuilt import Unbuilt
-
-E = TypeVar("E", default=Any)
 
 _UNBUILT_FROM = 64
 """From how many elements on a copy builds its runs only when it needs them."""
@@ -285,7 +281,7 @@ def _check_move(argument: Any) -> None:
     check_move(argument, check_elements)
 
 
-class RGA(_Sequence, _List[E]):
+class RGA[E = Any](_Sequence, _List[E]):
     """A list in which replicas insert, delete and move elements at any place.
 
     An element stays between the neighbours between which it was inserted. If several replicas insert runs of elements

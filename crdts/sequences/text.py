@@ -1,7 +1,5 @@
 """Text that several replicas edit at once."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from crdts.causality.allowance import allowance

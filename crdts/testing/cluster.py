@@ -4,8 +4,6 @@ After each step, the replica that took it must show the value that belongs to th
 replica must show the same value as before, because replicas, operations and states share nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import reduce
 from string import ascii_lowercase

@@ -1,7 +1,5 @@
 """A command: a method of a replica and its arguments."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from crdts.testing.rendering import rendered

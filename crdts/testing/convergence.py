@@ -1,9 +1,7 @@
 """`check_convergence` tests a CRDT with one call."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from hypothesis import Phase
 from hypothesis import strategies as st
@@ -20,7 +18,7 @@ from crdts.testing.scripts.subject import Subject
 from crdts.testing.steps import Commands, Draw, Steps
 from crdts.testing.story import Discrepancy
 
-Specification: TypeAlias = Callable[[History], Any]
+type Specification = Callable[[History], Any]
 
 REFUSALS: tuple[type[Exception], ...] = (IndexError, InsufficientRightsError)
 

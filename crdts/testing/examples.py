@@ -1,16 +1,11 @@
 """Run a function on examples that Hypothesis draws."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 import hypothesis
 from hypothesis import HealthCheck, Phase, Verbosity, given, settings
 from hypothesis import strategies as st
 from hypothesis.errors import StopTest, Unsatisfiable, UnsatisfiedAssumption
-
-T = TypeVar("T")
 
 _BEGUN_PER_EXAMPLE = 5
 """How many long examples may do a part of their work, for each one that is wanted whole."""
@@ -20,7 +15,7 @@ class _Enough(BaseException):
     """Ends the examples. Hypothesis would catch an `Exception`, and report it."""
 
 
-def run_examples(
+def run_examples[T](
     strategy: st.SearchStrategy[T],
     check: Callable[[T], object],
     count: int,

@@ -1,7 +1,5 @@
 """The visible history: the commands that a replica has seen, and which of them had seen which others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any

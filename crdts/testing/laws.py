@@ -4,8 +4,6 @@ After every step and every join, the cluster compares the replica's version, val
 replica that saw the same commands. So each law here only has to reach one set of commands in two ways.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from crdts.testing.cluster import Cluster

@@ -1,7 +1,5 @@
 """The random walk of `check_convergence` as a Hypothesis state machine, to which you can add rules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """One replica under test, and the commands that it has seen."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The promises that are checked after every step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, NoReturn
 

@@ -1,7 +1,5 @@
 """Compare the states of two replicas, and say how they differ."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,11 +1,9 @@
 """The steps of a random story. Hypothesis draws the replica and the arguments of each step."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
@@ -14,9 +12,8 @@ from crdts.testing.cluster import Cluster
 from crdts.testing.command import Command
 from crdts.testing.member import Member
 
-Commands: TypeAlias = st.SearchStrategy[Any] | Callable[[Any], st.SearchStrategy[Any]]
-Draw: TypeAlias = Callable[[st.SearchStrategy[Any]], Any]
-T = TypeVar("T")
+type Commands = st.SearchStrategy[Any] | Callable[[Any], st.SearchStrategy[Any]]
+type Draw = Callable[[st.SearchStrategy[Any]], Any]
 
 _REDRAWS = 20
 """How often a command is drawn again after a failed `assume`."""
@@ -113,7 +110,7 @@ class Steps:
         """Draw one of `count` possibilities."""
         return int(self._draw(_below(count))) if count > 1 else 0
 
-    def _one_of(self, items: Sequence[T]) -> T:
+    def _one_of[T](self, items: Sequence[T]) -> T:
         return items[self.choose(len(items))]
 
     def _member(self) -> Member:

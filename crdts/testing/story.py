@@ -1,7 +1,5 @@
 """The story: a transcript of all steps, which is also the text of a failure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import AbstractContextManager

@@ -9,9 +9,7 @@ Byte form: a term with n + 1 binary digits is n ones, a zero, and its last n dig
 are inverted. Zeros at the end are left out. Each byte has seven of the bits, and then a one if another byte follows.
 """
 
-from typing import TypeAlias
-
-Terms: TypeAlias = tuple[int, ...]
+type Terms = tuple[int, ...]
 
 PATTERN = b"[%s]*[%s]" % tuple(b"".join(b"\\x%02x" % byte for byte in range(first, 256, 2)) for first in (1, 2))
 """A regular expression for the bytes of a fraction. All that it matches are valid, and none begins with a zero."""

@@ -12,16 +12,16 @@ The paper moves a deleted node to a trash instead, and with it all that others h
 
 from collections.abc import Callable, Iterable
 from operator import attrgetter
-from typing import Self, TypeAlias
+from typing import Self
 
 import msgspec
 
 from crdts.causality.stamps import Stamp
 from crdts.tree.positions import Rank
 
-Saw: TypeAlias = Callable[[str, int], bool]
+type Saw = Callable[[str, int], bool]
 
-Strike: TypeAlias = tuple[bool, str, int]
+type Strike = tuple[bool, str, int]
 """Whether the node itself was deleted, not an ancestor; and the dot of the deletion. The highest one is kept."""
 
 

@@ -11,13 +11,13 @@ such nodes contains the tie-breaker of the first one, before its next level.
 
 import re
 from functools import lru_cache
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from crdts.causality.wire import expect
 from crdts.tree.fractions import PATTERN, fraction_between
 
-Rank: TypeAlias = tuple[bytes, str]
+type Rank = tuple[bytes, str]
 """What sorts a node among its siblings: its position with its tie-breaker, and its name."""
 
 _FIRST = fraction_between(b"", b"")

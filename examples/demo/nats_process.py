@@ -37,7 +37,7 @@ def main(folder: Path) -> None:
         server.wait()
 
 
-def _address(folder: Path, server: "subprocess.Popen[bytes]") -> str:
+def _address(folder: Path, server: subprocess.Popen[bytes]) -> str:
     """Wait until the server has written its address, and return the URL."""
     give_up_at = time.monotonic() + START_SECONDS
     while time.monotonic() < give_up_at and server.poll() is None:

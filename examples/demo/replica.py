@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from anyio import create_task_group
 from anyio.abc import TaskGroup
@@ -13,8 +12,6 @@ from crdts import Crdt, ORSet, PNCounter
 from examples.demo.ledger import Json, fingerprint
 from examples.demo.severable_transport import SeverableTransport
 from replication import Node, Replicas, Replicator, VersionToken
-
-C = TypeVar("C", bound=Crdt)
 
 QUORUM_SECONDS = 20.0
 """How long other replicas may take to answer, even on a busy machine."""
@@ -168,7 +165,7 @@ class Replica:
         nothing: ConcurrentVersions[UntypedEvent] = ConcurrentVersions()
         return await records.run_fold(nothing, ConcurrentVersions.adding)
 
-    async def _update(
+    async def _update[C: Crdt](
         self, key: str, crdt_type: type[C], change: Callable[[C], object], replicas: Replicas, timeout: float
     ) -> str:
         return str(await self._replicator.update(key, crdt_type, change, replicas=replicas, timeout=timeout))

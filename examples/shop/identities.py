@@ -1,10 +1,6 @@
 """The ids of the shop. A reservation, its order, invoice and shipment share one UUID, so each id gives the others."""
 
-from typing import TypeVar
-
 from calliope.domain import Identifier
-
-Id = TypeVar("Id", bound=Identifier)
 
 
 class ReservationId(Identifier):
@@ -23,6 +19,6 @@ class ShipmentId(Identifier):
     prefix = "shipment"
 
 
-def sibling(kind: type[Id], identifier: Identifier) -> Id:
+def sibling[Id: Identifier](kind: type[Id], identifier: Identifier) -> Id:
     """Return the id of another type that belongs to the same order."""
     return kind(f"{kind.prefix}-{identifier.uuid}")

@@ -6,7 +6,6 @@ for the next serving worker. On a reused connection, that could not be told from
 
 from collections.abc import Awaitable, Callable
 from math import inf
-from typing import TypeVar
 
 import anyio
 from aiohttp import web
@@ -14,8 +13,6 @@ from yarl import URL
 
 from calliope.runtime.forks import keep_from_children
 from calliope.web.protocol import Scope, as_url_text
-
-T = TypeVar("T")
 
 TAKEOVER_SECONDS = 30.0
 """How long a request waits for a worker to take over."""
@@ -50,7 +47,7 @@ class CutOffError(Exception):
     """The connection ended before an answer began. The request may have been carried out."""
 
 
-async def when_served(attempt: Callable[[], Awaitable[T]], *, is_repeatable: bool) -> T:
+async def when_served[T](attempt: Callable[[], Awaitable[T]], *, is_repeatable: bool) -> T:
     """Make a request as soon as a worker serves the application.
 
     Args:

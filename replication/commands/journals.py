@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 import click
@@ -15,29 +15,27 @@ from calliope.runtime.shown_url import without_password
 from calliope.stores.opening import is_on_server, is_there
 from replication.commands.output import progress
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 VARIABLE = "CALLIOPE_JOURNAL"
 
 
-def journal_option(command: F) -> F:
+def journal_option[F: Callable[..., Any]](command: F) -> F:
     """Add the option `--journal` to a command."""
     return click.option(
         "--journal", "-j", envvar=VARIABLE, metavar="JOURNAL", help=f"The journal: a path or URL. [or {VARIABLE}]"
     )(command)
 
 
-def archive_option(command: F) -> F:
+def archive_option[F: Callable[..., Any]](command: F) -> F:
     """Add the option `--archive` to a command."""
     return click.option("--archive", metavar="ARCHIVE", help="The journal's archive, to include its events.")(command)
 
 
-def skip_removed_option(command: F) -> F:
+def skip_removed_option[F: Callable[..., Any]](command: F) -> F:
     """Add the option `--skip-removed` to a command."""
     return click.option("--skip-removed", is_flag=True, help="Leave out events that were archived or deleted.")(command)
 
 
-def changes_option(command: F) -> F:
+def changes_option[F: Callable[..., Any]](command: F) -> F:
     """Add the option `--allow-changes` to a command that serves the web page."""
     return click.option(
         "--allow-changes",

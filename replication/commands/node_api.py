@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -18,8 +18,6 @@ from replication.commands.node import HTTP_ADDRESS
 from replication.commands.output import progress, safe
 from replication.commands.own_token import with_own_token
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 Answer = dict[str, Any]
 
 ANSWER_SECONDS = 15.0
@@ -30,13 +28,13 @@ class NotThereError(CalliopeError):
     """The requested resource does not exist."""
 
 
-def token_option(command: F) -> F:
+def token_option[F: Callable[..., Any]](command: F) -> F:
     """Add the option `--token-file` to a command."""
     what = "Contains the token that clients of the node's HTTP API must send."
     return click.option("--token-file", metavar="FILE", help=what)(command)
 
 
-def node_options(command: F) -> F:
+def node_options[F: Callable[..., Any]](command: F) -> F:
     """Add the options `--node` and `--token-file` to a command."""
     what = f"The HTTP API of a running node. [default: http://{HTTP_ADDRESS}]"
     return click.option("--node", "url", metavar="URL", help=what)(token_option(command))

@@ -1,7 +1,7 @@
 """The bodies of requests: their fields, and how they are read."""
 
 import json
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import anyio
 import msgspec
@@ -19,7 +19,6 @@ BODY_SECONDS_MAX = 30.0
 
 HALF_A_CHARACTER = "a text contains half of a surrogate pair, as if it was cut within an emoji"
 
-T = TypeVar("T", bound=msgspec.Struct)
 
 ReplicaCount = Annotated[int, msgspec.Meta(ge=1)] | Literal["majority", "all"]
 Seconds = Annotated[float, msgspec.Meta(gt=0, le=TIMEOUT_MAX)]
@@ -89,7 +88,7 @@ class EventRequest(msgspec.Struct, forbid_unknown_fields=True):
     timeout: Seconds = TIMEOUT_DEFAULT
 
 
-async def body_of(request: web.Request, form: type[T]) -> T:
+async def body_of[T: msgspec.Struct](request: web.Request, form: type[T]) -> T:
     """Return the decoded body of a request.
 
     Raises:

@@ -1,7 +1,7 @@
 """Pages: limited parts of long lists."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -12,10 +12,8 @@ from replication.http_api.answers import encoded
 PAGE_BYTES_MAX = 8 * 1024 * 1024
 """About how many bytes a page has at most, for any `limit`. The last element may exceed this size."""
 
-T = TypeVar("T")
 
-
-async def page(
+async def page[T](
     name: str, source: Source[T], limit: int, shown: Callable[[T], object], place_of: Callable[[T], object]
 ) -> dict[str, Any]:
     """Return a page of elements, with "next": the place to continue after, or None on the last page.

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, TypeVar, get_args
+from typing import Literal, NamedTuple, get_args
 
 from aiohttp import web
 
@@ -13,8 +13,6 @@ Level = Literal["read", "write", "manage"]
 
 LEVELS: tuple[Level, ...] = get_args(Level)
 """Each level includes those before it."""
-
-Handler = TypeVar("Handler")
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +84,7 @@ READ_ALL = Need("read", "node")
 MANAGE = Need("manage", "node")
 
 
-def needs(need: Need) -> Callable[[Handler], Handler]:
+def needs[Handler](need: Need) -> Callable[[Handler], Handler]:
     """Declare what a route requires. A route without a declaration requires all rights."""
 
     def decorate(handler: Handler) -> Handler:

@@ -7,7 +7,6 @@ them must be in the log. Checkpoints delete old operations that every replica ho
 from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing
 from datetime import datetime, timedelta
-from typing import TypeVar
 
 from anyio.lowlevel import checkpoint
 
@@ -25,10 +24,8 @@ from replication.keys.states.list_clocks import LIFT
 PAGE_BYTES = 1024 * 1024
 """How much of the log to read at once."""
 
-C = TypeVar("C", bound=Crdt)
 
-
-async def past_value(store: ReplicaStore, state: KeyState, current: C, until: VersionVector | datetime) -> C:
+async def past_value[C: Crdt](store: ReplicaStore, state: KeyState, current: C, until: VersionVector | datetime) -> C:
     """Return the value that a key had at a version, or at a time.
 
     Args:

@@ -7,14 +7,14 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from inspect import iscoroutinefunction
 from pathlib import Path
-from typing import IO, Any, TypeAlias
+from typing import IO, Any
 
 from anyio import CapacityLimiter
 
 from calliope.runtime.threads import run_in_thread
 from replication.engine.files.file import FILE_BYTES_MAX, File, checked_file
 
-Content: TypeAlias = bytes | bytearray | memoryview | str | os.PathLike[str] | IO[bytes] | AsyncIterable[bytes]
+type Content = bytes | bytearray | memoryview | str | os.PathLike[str] | IO[bytes] | AsyncIterable[bytes]
 
 _BLOCK_BYTES = 2**20
 

@@ -1,22 +1,19 @@
 """`live`: reads a value again whenever it may have changed, and yields those that differ."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Generic, TypeAlias, TypeVar
 
 import anyio
 from anyio.lowlevel import checkpoint
 
 from calliope.flow import Source
 
-T = TypeVar("T")
+type Wait = Callable[[], Awaitable[object]]
 
-Wait: TypeAlias = Callable[[], Awaitable[object]]
-
-Reading: TypeAlias = tuple[T, Wait]
+type Reading[T] = tuple[T, Wait]
 """A value, and a wait that ends once the value may be out of date."""
 
 
-def live(read: Callable[[], Awaitable[Reading[T]]], *, rest_seconds: float = 0.0) -> Source[T]:
+def live[T](read: Callable[[], Awaitable[Reading[T]]], *, rest_seconds: float = 0.0) -> Source[T]:
     """Yield the current value, and each later one that differs. A slow reader gets the newest.
 
     After a read it rests for as long as the read took, but at least `rest_seconds` and at most a second.
@@ -24,7 +21,7 @@ def live(read: Callable[[], Awaitable[Reading[T]]], *, rest_seconds: float = 0.0
     return Source.from_inlet(lambda: _LiveInlet(read, rest_seconds))
 
 
-class _LiveInlet(Generic[T]):
+class _LiveInlet[T]:
     def __init__(self, read: Callable[[], Awaitable[Reading[T]]], rest_seconds: float) -> None:
         self._read, self._rest_seconds = read, rest_seconds
         self._shown: tuple[T, ...] = ()

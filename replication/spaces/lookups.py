@@ -41,7 +41,7 @@ class Lookups:
         # If the batch has failed or its first caller was cancelled, each caller gets its own result or error.
         return batch.rows[read] if batch.rows else list(await self._take_turn(read))
 
-    async def _lead(self, batch: "_Batch") -> None:
+    async def _lead(self, batch: _Batch) -> None:
         try:
             async with self._turn:
                 self._gathering = None

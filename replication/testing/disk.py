@@ -181,9 +181,9 @@ class Disk:
         """Restore a backup. All backups stay, also later ones."""
         self._load(self._backups[mark])
 
-    def clone(self, other: "Disk") -> None:
+    def clone(self, other: Disk) -> None:
         """Replace the contents by those of another disk."""
-        self._load(other._commits)  # noqa: SLF001 - another disk of this class
+        self._load(other._commits)
 
     def _load(self, commits: Sequence[Commit]) -> None:
         self._commits = list(commits)

@@ -60,7 +60,7 @@ class Network:
         contract: creates their transports.
     """
 
-    def __init__(self, contract: "TransportContract") -> None:
+    def __init__(self, contract: TransportContract) -> None:
         self._contract = contract
         self._listeners: list[Listener] = []
 

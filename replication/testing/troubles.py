@@ -283,7 +283,7 @@ class Troubles:
         if remover is not None:
             self.simulation.remove(remover.replica_id, gone.replica_id)
 
-    _actions: ClassVar[dict[str, Callable[["Troubles"], None]]] = {
+    _actions: ClassVar[dict[str, Callable[[Troubles], None]]] = {
         "write": _write,
         "events": _write_events,
         "wait": _wait,

@@ -65,7 +65,7 @@ def own_server(
     more: str = "",
     name: str = "server",
     account_bytes: int = 0,
-) -> Iterator["OwnServer"]:
+) -> Iterator[OwnServer]:
     """Yield a new server that the test may disrupt.
 
     Args:
@@ -89,7 +89,7 @@ def own_server(
 @contextmanager
 def own_cluster(
     size: int = 3, *, may_be_cut: bool = False, account_bytes: int = 0, for_leaves: bool = False
-) -> Iterator["OwnCluster"]:
+) -> Iterator[OwnCluster]:
     """Yield a new cluster of servers that has elected a leader.
 
     With `may_be_cut`, its routes pass through proxies. With `for_leaves`, `own_leaf` can connect to each server.
@@ -127,7 +127,7 @@ def own_cluster(
 
 
 @contextmanager
-def own_leaf(centre: "OwnServer", *, more: str = "", account_bytes: int = 0) -> Iterator["OwnServer"]:
+def own_leaf(centre: OwnServer, *, more: str = "", account_bytes: int = 0) -> Iterator[OwnServer]:
     """Yield a new leaf node without JetStream, whose clients use that of a central server. See `own_server`."""
     _wait_until(lambda: _port_for_leaves(centre) > 0, f"{centre.name} accepts no leaf nodes", centre)
     limits = f"limits {{max_payload: {account_bytes or -1}}}"

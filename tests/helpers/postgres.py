@@ -35,7 +35,7 @@ def server(*, waits_for_disk: bool = True) -> Iterator[str]:
 
 
 @contextmanager
-def own_server(template: Path | None = None) -> Iterator["OwnServer"]:
+def own_server(template: Path | None = None) -> Iterator[OwnServer]:
     """Yield a new server that the test may disrupt; its data are in a temporary folder."""
     with tempfile.TemporaryDirectory(prefix="calliope-pg-") as folder:
         running = OwnServer(Path(folder) / "data", template)

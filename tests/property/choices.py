@@ -11,12 +11,9 @@ removes their steps and leaves the choices of all other steps as they were.
 from collections.abc import Callable, Sequence
 from hashlib import shake_128
 from random import Random
-from typing import TypeVar
 
 import hypothesis
 from hypothesis import strategies as st
-
-T = TypeVar("T")
 
 SEED_BYTES = 4
 
@@ -49,20 +46,20 @@ class Choices:
         """Return any bytes of this length."""
         return bytes([self.below(256) for _ in range(length)])
 
-    def pick(self, items: Sequence[T]) -> T:
+    def pick[T](self, items: Sequence[T]) -> T:
         """Return one of the items."""
         return items[self.below(len(items))]
 
-    def maybe(self, items: Sequence[T]) -> T | None:
+    def maybe[T](self, items: Sequence[T]) -> T | None:
         """Return None in half of the cases, otherwise one of the items."""
         return self.pick(items) if self.flip() else None
 
-    def several(self, make: Callable[["Choices"], T], lowest: int, highest: int) -> list[T]:
+    def several[T](self, make: Callable[[Choices], T], lowest: int, highest: int) -> list[T]:
         """Return `lowest` to `highest` results of `make`."""
         return [make(self) for _ in range(self.between(lowest, highest))]
 
 
-def or_none(items: Sequence[T]) -> Callable[[Choices], T | None]:
+def or_none[T](items: Sequence[T]) -> Callable[[Choices], T | None]:
     """Return a function that chooses None in half of the cases, otherwise one of the items."""
     return lambda choices: choices.maybe(items)
 

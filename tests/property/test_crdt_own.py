@@ -1,5 +1,7 @@
 """A user can write a CRDT with `Crdt` and test it in three lines."""
 
+# ruff: noqa: UP037 - programs write their types in these forms too
+
 from typing import Any, ClassVar
 
 import pytest

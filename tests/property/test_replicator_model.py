@@ -4,6 +4,8 @@ For each key, a replica's model is a plain CRDT and the list of operations it ha
 peer's operations. The replicas must match their models at every step.
 """
 
+# ruff: noqa: UP037 - programs write their types in these forms too
+
 from collections.abc import Callable
 from itertools import count
 from typing import Any

@@ -52,7 +52,7 @@ class Person:
             for letter in doomed:
                 self.edit(lambda value, index=self.shown.index(letter): value.delete(index))  # noqa: B008 - bound now
 
-    def hear(self, other: "Person", after_each=lambda: None) -> None:
+    def hear(self, other: Person, after_each=lambda: None) -> None:
         for operation in other.log:
             if operation.counter > self.value.version[operation.replica_id]:
                 self.value.apply(operation)

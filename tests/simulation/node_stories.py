@@ -89,7 +89,7 @@ async def restored(backup: MemoryStore) -> MemoryStore:
 class Machine:
     """A replica, its journal, its mark and its backups. The name is its address."""
 
-    def __init__(self, name: str, story: "Story", store: MemoryStore) -> None:
+    def __init__(self, name: str, story: Story, store: MemoryStore) -> None:
         self.name, self.store, self._story = name, store, story
         self.replica_id, self.peers = name, NAMES[:2]
         self.key_store: KeyFile | None = None

@@ -11,7 +11,6 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from random import Random
 from struct import Struct
-from typing import TypeVar
 
 import anyio
 import pytest
@@ -24,8 +23,6 @@ from replication.testing.application.replacements import CHANCE, TIMERS, simulat
 from replication.testing.application.wall_clocks import WallClockLoop
 from replication.transports.memory import MemoryConnection, MemoryNetwork
 from tests.simulation.node_stories import use_virtual_time
-
-T = TypeVar("T")
 
 ROUND_TRIP_SECONDS = 0.15
 BYTES_PER_SECOND = 12_500_000
@@ -113,7 +110,7 @@ class Regions:
             await stream.persist(Noted(self.noise.randbytes(size)))
 
 
-def in_regions(script: Callable[[Regions], Awaitable[T]]) -> T:
+def in_regions[T](script: Callable[[Regions], Awaitable[T]]) -> T:
     """Run a script, and return its result. The nodes that it has opened are closed."""
     send, receive, loop = MemoryConnection.send, MemoryConnection.receive, WallClockLoop()
 

@@ -31,7 +31,7 @@ class SlowLink(Story):
 
     def __init__(
         self,
-        script: Callable[["SlowLink"], Awaitable[None]],
+        script: Callable[[SlowLink], Awaitable[None]],
         bytes_per_second: float = 2_500,
         round_trip_seconds: float = 0.6,
     ) -> None:

@@ -3,7 +3,6 @@
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Generic, TypeVar
 
 import anyio
 
@@ -11,14 +10,11 @@ from calliope.domain.aggregates.aggregate import Aggregate
 from calliope.domain.errors import StateChangedError
 from calliope.flow.clock import Clock
 
-State = TypeVar("State")
-Event = TypeVar("Event")
-
 PAUSE_SECONDS_MIN = 1.0
 """The shortest pause of `forget_idle`."""
 
 
-class _Kept(Generic[State, Event]):
+class _Kept[State, Event]:
     """An aggregate with its lock and the number of tasks that use it or wait for it."""
 
     __slots__ = ("aggregate", "generation", "lock", "used_at", "users")
@@ -31,7 +27,7 @@ class _Kept(Generic[State, Event]):
         self.used_at = 0.0
 
 
-class AggregateCache(Generic[State, Event]):
+class AggregateCache[State, Event]:
     """Lends aggregates, each to one task at a time, in the order in which the tasks asked.
 
     Invariant: an aggregate that a task uses or waits for is never dropped, so each stream has only one.

@@ -8,7 +8,7 @@ count. The journal keeps all events; the policy only decides what they mean.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from crdts import VersionVector
 
@@ -17,7 +17,7 @@ Event = TypeVar("Event")
 
 
 @dataclass(frozen=True)
-class Change(Generic[Event]):
+class Change[Event]:
     """The events of one command on one replica.
 
     Attributes:
@@ -54,11 +54,11 @@ A policy never gets an `UnknownEvent`. These always count, so that the state sho
 """
 
 
-def all_stand(state: object, change: Change[Event]) -> Sequence[Event]:
+def all_stand[Event](state: object, change: Change[Event]) -> Sequence[Event]:
     """Accept every change. Use this for aggregates whose events do not affect each other."""
     return change.events
 
 
-def first_stands(state: object, change: Change[Event]) -> Sequence[Event]:
+def first_stands[Event](state: object, change: Change[Event]) -> Sequence[Event]:
     """Accept only the first of several conflicting changes, in the common order, and ignore the others."""
     return ()

@@ -1,13 +1,9 @@
 """The results of a repository: a loaded aggregate, and the outcome of a command."""
 
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from calliope.domain.states.lending import Loan
-
-State = TypeVar("State")
-Event = TypeVar("Event")
-Result = TypeVar("Result")
 
 
 class _CopiedWhenRead:
@@ -31,12 +27,12 @@ def _attributes_of(result: Any) -> dict[str, Any]:
     return {**vars(result), "state": state}
 
 
-def when_read(loan: Loan[State]) -> State:
+def when_read[State](loan: Loan[State]) -> State:
     """Return a loan as the `state` argument of a result."""
     return cast(State, loan)
 
 
-def _with_own_state(result_class: type[Result]) -> type[Result]:
+def _with_own_state[Result](result_class: type[Result]) -> type[Result]:
     result_class.state = _CopiedWhenRead()  # type: ignore[attr-defined] # the dataclass has the field
     result_class.__getstate__ = _attributes_of  # type: ignore[method-assign,assignment]
     return result_class
@@ -44,7 +40,7 @@ def _with_own_state(result_class: type[Result]) -> type[Result]:
 
 @_with_own_state
 @dataclass(frozen=True)
-class Loaded(Generic[State]):
+class Loaded[State]:
     """An aggregate with all events in the journal, or with those up to an earlier moment.
 
     Attributes:
@@ -58,7 +54,7 @@ class Loaded(Generic[State]):
 
 @_with_own_state
 @dataclass(frozen=True)
-class Executed(Generic[State, Event]):
+class Executed[State, Event]:
     """The outcome of a command.
 
     Attributes:

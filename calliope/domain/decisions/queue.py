@@ -38,7 +38,7 @@ def claims_of(queries: Sequence[Query]) -> Claims:
 class Ticket:
     """The place of one decision in its lines."""
 
-    def __init__(self, lines: dict[Hashable, "_Line"], claims: Claims) -> None:
+    def __init__(self, lines: dict[Hashable, _Line], claims: Claims) -> None:
         self._lines = lines
         self._names = set(claims)
         self._missing = len(claims)

@@ -91,7 +91,7 @@ class Job:
         """Whether the job is running or will run."""
         return self.running is not None or self.will_run
 
-    def plan(self, now: datetime, late: timedelta) -> "Plan":
+    def plan(self, now: datetime, late: timedelta) -> Plan:
         """Return what to do now about a job that is not running.
 
         Args:

@@ -6,13 +6,11 @@ a row, and pending work is usually recent. So a start reads the journal backward
 
 from collections.abc import Callable, Collection, Sized
 from contextlib import suppress
-from typing import Any, TypeForm, TypeVar
+from typing import Any, TypeForm
 
 from calliope.errors import CorruptRecordError, UnreadableEventError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.journal import Journal
-
-E = TypeVar("E")
 
 RECORDS_PER_LOOKUP = 100
 """How many events may be read in place of looking up one id."""
@@ -21,7 +19,7 @@ _FEW = 8
 """Up to this many ids are simply looked up."""
 
 
-async def look_back(
+async def look_back[E](
     journal: Journal,
     until: int,
     types: Collection[type],

@@ -1,5 +1,7 @@
 """`WaitingEvent`: an event in an outbox, as a test of the application sees it."""
 
+# ruff: noqa: UP046, UP047 - only a `TypeVar` can state a variance
+
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar

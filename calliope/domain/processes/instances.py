@@ -3,18 +3,14 @@
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Container, Iterable
 from itertools import islice
-from typing import Generic, TypeVar
 
 from calliope.domain.processes.instance import ProcessInstance
-
-State = TypeVar("State")
-Event = TypeVar("Event")
 
 PROCESSES_CACHED_MAX = 16_384
 """The maximum number of processes in memory, not counting those that are in use."""
 
 
-class ProcessInstances(Generic[State, Event]):
+class ProcessInstances[State, Event]:
     """A cache of processes by id.
 
     Args:

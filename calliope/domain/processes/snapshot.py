@@ -5,7 +5,7 @@ are stored only once.
 """
 
 from dataclasses import dataclass
-from typing import Generic, TypeForm, TypeVar
+from typing import TypeForm
 
 from calliope.domain.reacting.carried import Carried
 from calliope.event import event
@@ -15,8 +15,6 @@ from calliope.events.values.offsets import encode_data
 from calliope.limits import checked_number
 from calliope.stores.record import StoredType
 from calliope.streams.saved_state import decoded_state, encoded_state
-
-State = TypeVar("State")
 
 _PLAIN = ""
 """The type of plain data in snapshots of earlier releases."""
@@ -46,7 +44,7 @@ class ProcessSnapshot:
     owner: str | None
 
 
-class StateForm(Generic[State]):
+class StateForm[State]:
     """Converts states to and from their stored form, and decides when a snapshot is due.
 
     Args:

@@ -46,7 +46,7 @@ class ProjectionParkedError(ProjectionError):
         )
 
     @classmethod
-    def at(cls, name: str, parked: Parked) -> "ProjectionParkedError":
+    def at(cls, name: str, parked: Parked) -> ProjectionParkedError:
         """Return the error for a parked projection; raise it from `parked.cause`."""
         return cls(name, parked.position, parked.error)
 

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 import anyio
 
@@ -26,8 +26,6 @@ from calliope.domain.reacting.start import first_position
 from calliope.domain.reacting.stop import Stop
 from calliope.runtime.background_tasks import first_error
 from calliope.runtime.waking import wait_forever
-
-View = TypeVar("View")
 
 
 def divisible(target: object) -> AtLeastOnce[Any]:
@@ -87,7 +85,7 @@ class ProjectionPlaces:
         return True
 
 
-class PartitionedRun(Generic[View]):
+class PartitionedRun[View]:
     """Runs partitions. It has the methods of a `ProjectionRun` that start and end it.
 
     Args:

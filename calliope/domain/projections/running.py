@@ -3,7 +3,6 @@
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Generic, TypeVar
 
 import anyio
 
@@ -12,12 +11,10 @@ from calliope.domain.projections.run import ProjectionRun
 from calliope.domain.reacting.stop import Stop
 from calliope.flow import Run
 
-View = TypeVar("View")
-
 _logger = logging.getLogger(__name__)
 
 
-class Running(Generic[View]):
+class Running[View]:
     """Has the methods of `Projection` that start and stop it.
 
     Args:

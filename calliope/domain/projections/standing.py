@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Generic, TypeVar
 
 from calliope.domain.projections.errors import ProjectionError
 from calliope.domain.projections.progress import ProjectionState, ProjectionStatus
@@ -12,13 +11,11 @@ from calliope.domain.projections.target import can_rebuild
 from calliope.domain.reacting.moves.reporting import Progress
 from calliope.errors import EventsRemovedError
 
-View = TypeVar("View")
-
 _STATES = [ProjectionState(name) for name in ("parked", "outdated", "running", "waiting", "idle", "stopped")]
 """If partitions are in different states, the first of these is that of the projection."""
 
 
-class Standing(Generic[View]):
+class Standing[View]:
     """Reads how far the runs of a projection have come. It changes nothing.
 
     Args:

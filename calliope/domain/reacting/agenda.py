@@ -12,15 +12,12 @@ Invariant: memory depends on the current number of keys, not on how many there e
 from collections.abc import Hashable
 from heapq import heapify, heappop, heappush
 from itertools import count
-from typing import Generic, TypeVar
 
 import anyio
 
 from calliope.flow.clock import Clock, check_clock
 from calliope.runtime.instants import MicrosecondClock
 from calliope.runtime.waking import Signal
-
-K = TypeVar("K", bound=Hashable)
 
 LOOK_AGAIN_SECONDS = 10.0
 """The longest pause before the wall clock is checked again, because it may have been set or the machine suspended."""
@@ -31,7 +28,7 @@ EARLY_PAUSE_SECONDS = 0.001
 _FORGOTTEN_MAX = 64
 
 
-class Agenda(Generic[K]):
+class Agenda[K: Hashable]:
     """Returns keys when they are due. One task waits; any number of tasks add and remove keys.
 
     Args:

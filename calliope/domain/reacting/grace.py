@@ -16,14 +16,12 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 
 from calliope.runtime.tasks.cancellation import note_ending
 from calliope.runtime.which_loop import in_trio
-
-T = TypeVar("T")
 
 CLEAN_UP_SECONDS_MAX = 5.0
 """How long a cancelled job, delivery or handler may take for its clean-up. Then each of its waits is cancelled."""
@@ -33,7 +31,7 @@ _REASON = "the worker cancels this call"
 _logger = logging.getLogger(__name__)
 
 
-async def with_grace(name: str, work: Callable[[], Awaitable[T]]) -> T:
+async def with_grace[T](name: str, work: Callable[[], Awaitable[T]]) -> T:
     """Return the result of work that calls a user's function. `name` names it in the log.
 
     A cancelled caller waits until the work has ended. If a shield has kept a scope's cancellation from the work until

@@ -21,7 +21,7 @@ class DeliveryPermits:
         self._all = anyio.Semaphore(count)
         self._for_missing_files = anyio.Semaphore(max(count // 2, 1))
 
-    async def acquire(self) -> "Permit":
+    async def acquire(self) -> Permit:
         """Wait for a permit. The caller must release it."""
         await self._all.acquire()
         return Permit(self._all, self._for_missing_files)

@@ -3,15 +3,12 @@
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TypeVar
 
 import anyio
 from anyio.abc import TaskGroup
 
 from calliope.journal import Journal
 from calliope.runtime.background_tasks import owned, single_error
-
-T = TypeVar("T")
 
 STOP_SECONDS = 5.0
 """How long leaving a block waits for running commands, by default."""
@@ -34,7 +31,7 @@ class Stop:
         for scope in self._waiting:
             scope.cancel()
 
-    async def unless_requested(self, wait: Callable[[], Awaitable[T]]) -> T | None:
+    async def unless_requested[T](self, wait: Callable[[], Awaitable[T]]) -> T | None:
         """Wait for something and return its result; if a stop is requested first, return None."""
         if self.requested:
             return None

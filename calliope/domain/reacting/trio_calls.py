@@ -8,17 +8,15 @@ this module passes the function's waits on, and looks at how each of them ends.
 from collections import deque
 from collections.abc import Awaitable, Generator
 from types import coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from calliope.runtime.which_loop import loaded_trio
-
-T = TypeVar("T")
 
 CAUSES_MAX = 32
 """How many cancellations of one call are remembered. Only a clean-up's own timeouts can follow that of the caller."""
 
 
-async def without_absorbing(call: Awaitable[T]) -> T:
+async def without_absorbing[T](call: Awaitable[T]) -> T:
     """Return the result of a call; if the caller's cancellation has reached it, raise that whatever the call does."""
     causes = deque[str](maxlen=CAUSES_MAX)
     try:
@@ -38,7 +36,7 @@ async def _raise_if_reached(causes: deque[str]) -> None:
 
 
 @coroutine
-def _noting_cancellations(call: Awaitable[T], causes: deque[str]) -> Generator[Any, Any, T]:
+def _noting_cancellations[T](call: Awaitable[T], causes: deque[str]) -> Generator[Any, Any, T]:
     trio = loaded_trio()
     task = trio.lowlevel.current_task()
     steps, outcome, nurseries_before = call.__await__(), None, len(task.child_nurseries)

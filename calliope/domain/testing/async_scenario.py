@@ -1,19 +1,14 @@
 """`AsyncScenario`: scenarios for asynchronous subjects. Only `then` and `rejected` are awaited."""
 
 from collections.abc import Sequence
-from typing import Generic, TypeVar
 
 from calliope.domain.rejection import Rejection
 from calliope.domain.testing.scenario import Outcome, listed
 from calliope.domain.testing.story import Story
 from calliope.domain.testing.subjects import AsyncSubject
 
-Given = TypeVar("Given")
-When = TypeVar("When")
-Then = TypeVar("Then")
 
-
-class AsyncOutcome(Generic[Given, When, Then]):
+class AsyncOutcome[Given, When, Then]:
     """The expected outcome. Nothing runs until you await `then` or `rejected`.
 
     Args:
@@ -42,7 +37,7 @@ class AsyncOutcome(Generic[Given, When, Then]):
             return Outcome(self._story, (), error)
 
 
-class AsyncPast(Generic[Given, When, Then]):
+class AsyncPast[Given, When, Then]:
     """A subject with a past.
 
     Args:
@@ -64,7 +59,7 @@ class AsyncPast(Generic[Given, When, Then]):
         await self.when().then(*expected)
 
 
-class AsyncScenario(Generic[Given, When, Then]):
+class AsyncScenario[Given, When, Then]:
     """Describes the expected behaviour of an asynchronous subject.
 
     Args:

@@ -1,7 +1,7 @@
 """`Scenario`: describes a test as a past, a stimulus and the expected outcome."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, overload
 
 from calliope.domain.aggregates.decider import Decider
 from calliope.domain.rejection import Rejection
@@ -9,14 +9,8 @@ from calliope.domain.testing.story import Story
 from calliope.domain.testing.subjects import DeciderSubject, DecisionSubject, Subject
 from calliope.streams.conditional.query import Query
 
-Given = TypeVar("Given")
-When = TypeVar("When")
-Then = TypeVar("Then")
-Command = TypeVar("Command")
-Event = TypeVar("Event")
 
-
-class Outcome(Generic[Then]):
+class Outcome[Then]:
     """The outcome of a stimulus. Nothing is checked until you call `then` or `rejected`.
 
     Args:
@@ -57,7 +51,7 @@ class Outcome(Generic[Then]):
         self._story.check_rejection(self._actual, self._error, reasons, error)
 
 
-class Past(Generic[Given, When, Then]):
+class Past[Given, When, Then]:
     """A subject with a past.
 
     Args:
@@ -84,7 +78,7 @@ class Past(Generic[Given, When, Then]):
         self.when().then(*expected)
 
 
-class Scenario(Generic[Given, When, Then]):
+class Scenario[Given, When, Then]:
     """Describes the expected behaviour of a subject. It has no state, so a test module needs only one.
 
     Args:
@@ -93,8 +87,8 @@ class Scenario(Generic[Given, When, Then]):
     """
 
     @overload
-    def __init__(
-        self: "Scenario[Event, Command, Event]",
+    def __init__[Event, Command](
+        self: Scenario[Event, Command, Event],
         subject: Decider[Any, Command, Event],
         *,
         reads: Callable[[Command], Query | Sequence[Query]] | None = None,

@@ -29,7 +29,7 @@ class _Reach(NamedTuple):
     element_count: int = 0
     last: Any = None
 
-    def repeats(self, other: "_Reach", error: Exception) -> bool:
+    def repeats(self, other: _Reach, error: Exception) -> bool:
         """Return whether both ended at the same element, this one with that error. If in doubt, they did not."""
         if self.element_count != other.element_count:
             return False

@@ -5,17 +5,15 @@
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from calliope.flow.demand import Demand, Supplier, pull
 from calliope.flow.holder import Holder
 from calliope.flow.inlet import Inlet, Stage
 from calliope.flow.operators.stages import attaching
 
-T = TypeVar("T")
 
-
-class HoldingSupplier(Supplier[T]):
+class HoldingSupplier[T](Supplier[T]):
     """A stage that takes elements from upstream before its consumer takes them."""
 
     @property
@@ -28,7 +26,7 @@ class HoldingSupplier(Supplier[T]):
         raise NotImplementedError
 
 
-class HolderInlet(Supplier[T]):
+class HolderInlet[T](Supplier[T]):
     """Tells upstream that the elements of an inlet are held back.
 
     Args:

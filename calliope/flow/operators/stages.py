@@ -1,5 +1,7 @@
 """The interfaces that connect stages and recipes, and the types that a function may return as a stream."""
 
+# ruff: noqa: UP046, UP047 - only a `TypeVar` can state a variance
+
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable

@@ -3,14 +3,12 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import anyio
 
 from calliope.flow.inlet import Inlet
 from calliope.runtime.tasks.by_hand import is_by_hand
-
-T = TypeVar("T")
 
 
 class Closeable(Protocol):
@@ -48,7 +46,7 @@ async def _close_all(inlets: tuple[Closeable, ...]) -> None:
 
 
 @asynccontextmanager
-async def opened(inlet: Inlet[T]) -> AsyncIterator[Inlet[T]]:
+async def opened[T](inlet: Inlet[T]) -> AsyncIterator[Inlet[T]]:
     """Close an inlet at the end of the block, however it ends; an error from the block takes precedence."""
     try:
         yield inlet

@@ -1,17 +1,15 @@
 """`async for` over a source: an object instead of an async generator, so that a `break` closes upstream."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from calliope.flow.demand import ALL, Demand, Supplier
 from calliope.flow.inlet import CHUNK, EVERYTHING, Inlet
 from calliope.flow.running.close_on_break import dropper
 from calliope.flow.running.closing import close
 
-T = TypeVar("T")
 
-
-class SourceIterator(AsyncIterator[T], Generic[T]):
+class SourceIterator[T](AsyncIterator[T]):
     """Iterates over one run of a source, element by element.
 
     The demand grows (1, 2, 4 … elements at a time, and everything after 512). So a loop that ends early has computed
@@ -24,7 +22,7 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
         self._chunks = _Chunks(open)
         self._elements: Iterator[T] = iter(())
 
-    def __aiter__(self) -> "SourceIterator[T]":
+    def __aiter__(self) -> SourceIterator[T]:
         return self
 
     async def __anext__(self) -> T:
@@ -49,7 +47,7 @@ class SourceIterator(AsyncIterator[T], Generic[T]):
         self._chunks.drop()
 
 
-class _Chunks(Generic[T]):
+class _Chunks[T]:
     """The run behind an iterator. It does not refer to the iterator, so that a `break` always drops that."""
 
     def __init__(self, open: Callable[[], Inlet[T]]) -> None:  # noqa: A002 - the verb of the domain

@@ -6,7 +6,6 @@ reports every change to its owner with a plain function call. The owner waits fo
 """
 
 from collections.abc import Callable, Sequence
-from typing import Generic, TypeVar
 
 import anyio
 
@@ -18,17 +17,15 @@ from calliope.runtime.tasks.by_hand import is_by_hand
 from calliope.runtime.tasks.cancellation import follows_cancellation
 from calliope.runtime.waking import Signal
 
-T = TypeVar("T")
 
-
-async def offered(signal: Signal, offer: Callable[[int], Sequence[T] | None], limit: int) -> Sequence[T]:
+async def offered[T](signal: Signal, offer: Callable[[int], Sequence[T] | None], limit: int) -> Sequence[T]:
     """Call `offer(limit)` after each signal until it returns something other than None, and return that."""
     while (chunk := offer(limit)) is None:
         await signal.wait()
     return chunk
 
 
-class Pump(Generic[T]):
+class Pump[T]:
     """Pulls an inlet in its own task, one chunk per request, and closes it in that task.
 
     Args:

@@ -4,8 +4,6 @@ Each replica has the events in another order, so the uncovered ones can be anywh
 length of the stream minus the number of covered events. The search goes backwards until it has that many.
 """
 
-from typing import TypeVar
-
 from calliope.errors import EventsRemovedError
 from calliope.events.recorded_event import RecordedEvent
 from calliope.retention.stream_ends import last_removed
@@ -13,10 +11,8 @@ from calliope.stores.protocol import EventStore
 from calliope.streams.replicated_stream import ReplicatedEventStream
 from crdts import VersionVector
 
-E = TypeVar("E")
 
-
-async def uncovered_records(
+async def uncovered_records[E](
     stream: ReplicatedEventStream[E], covered: VersionVector, store: EventStore
 ) -> tuple[list[RecordedEvent[E]], RecordedEvent[E]] | None:
     """Return the uncovered records in stream order, and the last record of the stream; None if that is impossible.
@@ -46,5 +42,5 @@ async def uncovered_records(
     return (found, last) if len(found) == wanted else None
 
 
-def _without(covered: VersionVector, records: list[RecordedEvent[E]]) -> list[RecordedEvent[E]]:
+def _without[E](covered: VersionVector, records: list[RecordedEvent[E]]) -> list[RecordedEvent[E]]:
     return [record for record in records if not covered.descends(record.version)]

@@ -14,11 +14,11 @@ from collections.abc import Iterator
 import anyio
 from anyio.lowlevel import checkpoint_if_cancelled
 
-ending: "set[asyncio.Task[None]]" = set()
+ending: set[asyncio.Task[None]] = set()
 """The tasks that their owner has cancelled, until they end. It is mostly empty, so hot loops test it before a call."""
 
 
-def note_ending(task: "asyncio.Task[None]") -> None:
+def note_ending(task: asyncio.Task[None]) -> None:
     """Remember that the owner of a task has cancelled it."""
     if task not in ending:
         ending.add(task)
@@ -76,7 +76,7 @@ class CancellationWatch:
         return task in ending and task is not self._cleaning_up
 
 
-def _asyncio_task() -> "asyncio.Task[object] | None":
+def _asyncio_task() -> asyncio.Task[object] | None:
     try:
         return asyncio.current_task()
     except RuntimeError:  # trio

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import TypeVar
 
 from calliope.errors import CorruptJournalError, CorruptRecordError
 from calliope.stores.nats.log import ANSWER_MESSAGES_MAX, NatsLog, Raw
@@ -20,8 +19,6 @@ from calliope.stores.nats.streams import (
 from calliope.stores.nats.subjects import NatsSubjects
 from calliope.stores.record import StreamKind
 from calliope.stores.retry import Pauses
-
-T = TypeVar("T")
 
 READS_MAX = 6
 """How often a read is tried while removals may make it look like damage."""
@@ -69,7 +66,7 @@ class NatsEvents(NatsLog):
                 await raise_format(self.connection, self.stream, FORMAT_WITH_REMOVALS)
             self.has_removals = True
 
-    async def despite_removals(self, read: Callable[[], Awaitable[T]]) -> T:
+    async def despite_removals[T](self, read: Callable[[], Awaitable[T]]) -> T:
         """Repeat a read that finds damage, because a message that is purged between two requests looks the same."""
         pauses = Pauses(self.connection.address.timeout_seconds)
         for _ in range(READS_MAX - 1):

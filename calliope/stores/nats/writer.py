@@ -180,7 +180,7 @@ class NatsWriter:
         writing = self._prefix + next(self._writings).to_bytes(WRITING_BYTES - WRITER_BYTES, "big")
         return Composition(stream_id, version, writing, self.publisher.connection.part_bytes_max)
 
-    def write_soon(self, lane: "_StreamLane") -> None:
+    def write_soon(self, lane: _StreamLane) -> None:
         """At the end of the loop's turn, write what a lane has, together with other lanes."""
         self._ready.append(lane)
         if len(self._ready) == 1:

@@ -29,7 +29,7 @@ class Advance:
     log_jumped_to: int | None = None
     losses: int = 0
 
-    def followed_by(self, later: "Advance") -> "Advance":
+    def followed_by(self, later: Advance) -> Advance:
         """Return the combination of this commit and a later one of the same writer."""
         records = self if later.jumped_to is None and later.losses == self.losses else Advance([])
         entries = self if later.log_jumped_to is None else Advance([])

@@ -8,7 +8,6 @@ publication. Every role already reads this table, and every writer of replicated
 
 import struct
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 from calliope.errors import CorruptRecordError
 from calliope.limits import POSITION_MAX
@@ -18,8 +17,6 @@ from calliope.stores.record import BaseKey
 from calliope.stores.replica.bases import Bases, BaseStart, NewBases, unused_bases
 from calliope.stores.replica.short_entries import SHORT_BODY
 from calliope.stores.versioned import LogEntry
-
-T = TypeVar("T")
 
 BASE_FACTS = "version-base/"
 """The beginning of the names of these rows."""
@@ -99,7 +96,7 @@ def entries_for_tail(bases: Bases, rows: list[tuple[int, LogEntry]], bytes_max: 
     return entries
 
 
-def read_again_if_damaged(read: Callable[[], T]) -> T:
+def read_again_if_damaged[T](read: Callable[[], T]) -> T:
     """Return a page. Damage counts only if two reads in a row find the same.
 
     A page is read without a transaction, so archiving can delete its rows and their base between two statements. The

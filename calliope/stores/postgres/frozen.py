@@ -4,7 +4,6 @@ All reads share one transaction with REPEATABLE READ, as those of `pg_dump` do. 
 """
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import anyio
 import psycopg
@@ -15,8 +14,6 @@ from calliope.stores.postgres.client.errors import translated
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.rows.reader_backed import ReaderBacked
 from calliope.stores.tail import Tail
-
-T = TypeVar("T")
 
 
 class FrozenPostgres(ReaderBacked[PostgresReader]):
@@ -44,7 +41,7 @@ class FrozenPostgres(ReaderBacked[PostgresReader]):
         if self._reader is not None:
             self._reader.connection.close()
 
-    async def _read(self, read: Callable[[PostgresReader], T]) -> T:
+    async def _read[T](self, read: Callable[[PostgresReader], T]) -> T:
         assert self._reader is not None
         async with self._lock:
             try:

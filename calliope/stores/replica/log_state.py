@@ -43,7 +43,7 @@ class LogState:
         """Return an equal state whose vectors are cheap to change, however many logs they name."""
         return replace(self, vector=compact(self.vector), floor=compact(self.floor))
 
-    def continues(self, earlier: "LogState") -> bool:
+    def continues(self, earlier: LogState) -> bool:
         """Return whether this state has all that another one had."""
         return (
             self.position >= earlier.position

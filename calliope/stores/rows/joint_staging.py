@@ -10,7 +10,6 @@ because they are new, are checked here, once for each batch.
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
-from typing import Generic
 
 from calliope.errors import ConditionFailedError, ExpectedVersionError
 from calliope.stores.conditions import (
@@ -25,7 +24,7 @@ from calliope.stores.conditions import (
 from calliope.stores.protocol import Page
 from calliope.stores.record import Selection, StoredRecord
 from calliope.stores.rows.placing import check_may_follow
-from calliope.stores.rows.staging import EventTables, R, S, stage_events, written_before
+from calliope.stores.rows.staging import EventRows, EventTables, R, S, Stream, stage_events, written_before
 
 _PAGE_RECORDS = 2_048
 
@@ -45,7 +44,7 @@ def tags_asked_by(requests: Iterable[object]) -> list[str]:
     return list({tag for request in joint for selection in request.unless for tag in selection.tags})
 
 
-class JointStaging(Generic[S, R]):
+class JointStaging[S: Stream, R: EventRows]:
     """Stages joint appends in one transaction.
 
     Args:

@@ -1,12 +1,10 @@
 """`ReaderBacked`: the read methods of a store whose readers run in threads, each with its own connection."""
 
 from collections.abc import Awaitable, Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from calliope.stores.protocol import Page, StoredSnapshot, StreamKind, StreamSummary
 from calliope.stores.record import Selection, StoredRecord, StoredType
-
-T = TypeVar("T")
 
 
 class Reader(Protocol):
@@ -53,13 +51,10 @@ class Reader(Protocol):
         ...
 
 
-R = TypeVar("R", bound=Reader)
-
-
-class ReaderBacked(Generic[R]):
+class ReaderBacked[R: Reader]:
     """Implements the read methods with the readers that `_read` provides."""
 
-    async def _read(self, read: Callable[[R], T]) -> T:
+    async def _read[T](self, read: Callable[[R], T]) -> T:
         raise NotImplementedError
 
     def _read_page(self, read: Callable[[R], Page]) -> Awaitable[Page]:

@@ -40,12 +40,12 @@ class Removal(NamedTuple):
     kind: StreamKind = "plain"
 
     @classmethod
-    def of_events(cls, stream_id: str, through: int, kind: StreamKind = "plain") -> "Removal":
+    def of_events(cls, stream_id: str, through: int, kind: StreamKind = "plain") -> Removal:
         """Return the request for `remove_events`; raise `TypeError` or `ValueError` for an invalid number."""
         return cls(stream_id, checked_number("through", through), kind=kind)
 
     @classmethod
-    def of_stream(cls, stream_id: str, last_position: int) -> "Removal":
+    def of_stream(cls, stream_id: str, last_position: int) -> Removal:
         """Return the request for `delete_stream`; raise `TypeError` or `ValueError` for an invalid position."""
         return cls(stream_id, None, checked_number("last_position", last_position))
 

@@ -1,14 +1,14 @@
 """Checks the requests of `Store.restore`, and stages them for SQLite and PostgreSQL in one transaction."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from calliope.errors import ExpectedVersionError
 from calliope.stores.protocol import AppendRequest
 from calliope.stores.record import NewEvent, StoredRecord
 from calliope.stores.rows.placing import check_may_follow
 from calliope.stores.rows.removed_ranges import PositionRange
-from calliope.stores.rows.staging import EventRows, EventTables, S, stage_events
+from calliope.stores.rows.staging import EventRows, EventTables, S, Stream, stage_events
 
 
 class KeptRequest(NamedTuple):
@@ -41,9 +41,6 @@ class RestoredRows(EventRows, Protocol):
     starts: list[tuple[int, int, int]]
 
 
-R = TypeVar("R", bound=RestoredRows)
-
-
 def check_kept(requests: Sequence[KeptRequest], head: int, version_of: Callable[[str], int]) -> None:
     """Raise the errors of `Store.restore` for a journal with this highest position and these versions."""
     versions: dict[str, int] = {}
@@ -60,7 +57,7 @@ def check_kept(requests: Sequence[KeptRequest], head: int, version_of: Callable[
             head = record.position
 
 
-def stage_restored(tables: EventTables[S, R], restore: Restore, staged: R) -> None:
+def stage_restored[S: Stream, R: RestoredRows](tables: EventTables[S, R], restore: Restore, staged: R) -> None:
     """Check all requests, then stage their rows.
 
     Raises:

@@ -3,6 +3,8 @@
 A request is checked completely before anything is staged, so a rejected request leaves nothing to undo.
 """
 
+# ruff: noqa: UP047 - only a `TypeVar` can state a variance
+
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, TypeVar

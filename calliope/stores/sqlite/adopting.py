@@ -12,7 +12,6 @@ see `checks/copies.py`.
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import TypeVar
 
 import apsw
 
@@ -30,10 +29,10 @@ from calliope.stores.sqlite.files.view import SqliteView
 from calliope.stores.sqlite.reader import held_by
 from calliope.stores.sqlite.schema import changed_tables, transaction
 
-T = TypeVar("T")
 
-
-def opened_as_what_it_is(path: Path, mark: HighWaterMark, open_own: Callable[[], T], open_copy: Callable[[], T]) -> T:
+def opened_as_what_it_is[T](
+    path: Path, mark: HighWaterMark, open_own: Callable[[], T], open_copy: Callable[[], T]
+) -> T:
     """Open a journal file with one of two functions, depending on which program wrote it.
 
     Args:

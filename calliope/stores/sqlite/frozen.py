@@ -7,7 +7,6 @@ write-ahead log cannot restart meanwhile, so it grows with what the others write
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import TypeVar
 
 import apsw
 
@@ -22,8 +21,6 @@ from calliope.stores.sqlite.reader import held_by
 
 STEP_PAGES = 4_096
 """The number of pages that are copied between two chances to cancel."""
-
-T = TypeVar("T")
 
 
 class FrozenFile:
@@ -72,7 +69,7 @@ class FrozenFile:
         connection.execute("ROLLBACK; BEGIN" if connection.in_transaction else "BEGIN")
         held_by(connection)  # the first read takes the moment
 
-    async def _run(self, work: Callable[[], T]) -> T:
+    async def _run[T](self, work: Callable[[], T]) -> T:
         try:
             return await run_in_thread(work)
         except (apsw.Error, OSError, CorruptJournalError) as error:

@@ -2,7 +2,6 @@
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 import apsw
 
@@ -12,8 +11,6 @@ from calliope.stores.sqlite.files.still_connection import is_current
 from calliope.stores.sqlite.history import SqliteHistory
 from calliope.stores.sqlite.reader import SqliteReader
 from calliope.stores.sqlite.search.blocks import Summaries
-
-T = TypeVar("T")
 
 ATTEMPTS_MAX = 10
 """How often a read is repeated because the files changed meanwhile."""
@@ -37,7 +34,7 @@ class SqliteReaders:
         self._closed = False
         self._changed = threading.Condition()
 
-    def read(self, read: Callable[[SqliteReader], T]) -> T:
+    def read[T](self, read: Callable[[SqliteReader], T]) -> T:
         """Call a function with a reader that no other thread uses meanwhile, and return its result.
 
         Raises:

@@ -8,7 +8,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
 from secrets import token_bytes
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from calliope.errors import ConditionFailedError, EventsRemovedError, StaleBookmarkError
 from calliope.events.bookmark import Bookmark
@@ -26,8 +26,6 @@ from calliope.streams.decoding import UNDECODED
 from calliope.streams.epochs import bookmark_of
 from calliope.streams.outlasting import outlasting
 from calliope.streams.reading import end_before, stored_source
-
-T = TypeVar("T")
 
 
 class Matches(NamedTuple):
@@ -127,7 +125,7 @@ class Matcher:
                 raise ConditionFailedError(found, bookmark.number) from None
         return number, len(setbacks)
 
-    def checking(self, after: int, selection: Selection, records: Source[T], *, is_live: bool = False) -> Source[T]:
+    def checking[T](self, after: int, selection: Selection, records: Source[T], *, is_live: bool = False) -> Source[T]:
         """Return the records of a selection. They fail if `after` is from a read before a restore."""
         if not isinstance(after, Position):
             return records

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from types import NoneType
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from calliope.errors import shortened
 from calliope.event import definition_of, type_attribute
@@ -17,8 +17,6 @@ from calliope.limits import QUERIES_MAX, TYPE_NAME_BYTES_MAX, checked_number, ch
 from calliope.stores.record import Selection
 from calliope.streams.persisting import checked_tags
 from calliope.streams.selecting import each_type, selection_of
-
-E = TypeVar("E")
 
 
 class Query:
@@ -105,7 +103,7 @@ class Condition:
 
 
 @dataclass(frozen=True)
-class Seen(Generic[E]):
+class Seen[E]:
     """The result of `Journal.read`.
 
     Attributes:

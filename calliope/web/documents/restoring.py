@@ -159,7 +159,7 @@ class _Content:
                 sequence = self._sequence(self.as_text.get(name, type=Text), as_array.get(name, type=Array))
                 self.types.append((keys, sequence))
 
-    def mended(self, wanted: "_Content", stand_ins: StandIns) -> bytes:
+    def mended(self, wanted: _Content, stand_ins: StandIns) -> bytes:
         """Return an update that replaces the halves of each divided emoji, which Yjs has changed for good."""
         before = self.as_text.get_state()
         for name, wanted_name, own, other in zip(self.names, wanted.names, self.types, wanted.types, strict=False):

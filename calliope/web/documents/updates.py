@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Sequence
 from functools import wraps
 from itertools import pairwise
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from calliope.runtime.threads import run_in_thread
 from calliope.web.documents.encoding import Reader, block, clocks_in, encoded_vector, number
@@ -25,8 +25,6 @@ except ModuleNotFoundError as error:
     message = "documents need pycrdt; install it with: pip install 'calliope-streams[documents]'"
     raise ModuleNotFoundError(message, name=error.name) from error
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 EMPTY = b"\0\0"
 """The update that changes nothing."""
@@ -36,7 +34,7 @@ _JSON_TOKEN = re.compile(rb'"(?:[^"\\]++|\\.)*+"|[-+.eE\d]+')
 _ESCAPE = re.compile(rb"\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.", re.IGNORECASE)
 
 
-async def computed(updates: Sequence[bytes], function: Callable[[], T]) -> T:
+async def computed[T](updates: Sequence[bytes], function: Callable[[], T]) -> T:
     """Return the result of a function that reads some updates. It runs in a thread if they are large."""
     return await run_in_thread(function) if sum(map(len, updates)) >= _THREAD_BYTES_MIN else function()
 
@@ -46,7 +44,7 @@ def is_panic(error: BaseException) -> bool:
     return type(error).__name__ == "PanicException"
 
 
-def guarded(function: Callable[P, T]) -> Callable[P, T]:
+def guarded[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Make a function raise `DamagedError` if pycrdt fails. A panic of its Rust code is not an `Exception`."""
 
     @wraps(function)

@@ -15,8 +15,6 @@ A `tidy` is a tuple of the ranges to forget. New places can follow. A place is a
 element, a range with its new parent, and whether the element is a right child.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

@@ -15,19 +15,17 @@ the new parent. Such a `tidy` forgets only elements that are deleted here too, b
 stable. So the new parent must be *fixed*: visible, or needed even if all deletions that are known here were stable.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from crdts.sequences.runs.run import START, Run, dot_of
 from crdts.sequences.runs.sequence import Place, RunSequence, hang_on_start
 from crdts.sequences.runs.settling import Covers, cut, is_gone
 from crdts.sequences.runs.store import Range
 
-Age: TypeAlias = tuple[int, str, int]
+type Age = tuple[int, str, int]
 
 
 class Bypasses(NamedTuple):

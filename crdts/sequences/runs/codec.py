@@ -8,8 +8,6 @@ The form does not depend on how the runs were created: from the first run on, ea
 that have seen the same operations and were folded by the same version have the same form.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 

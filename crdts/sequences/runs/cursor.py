@@ -1,6 +1,6 @@
 """`Cursor`: a place in a text, named by its neighbours instead of an index."""
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from crdts.dots import INDEX_BITS, INDEX_MASK
 from crdts.sequences.runs.returning import Homes
@@ -8,7 +8,7 @@ from crdts.sequences.runs.run import OFFSET_MASK, counter_of, identity, offset_o
 from crdts.sequences.runs.store import RunStore
 from crdts.support.shortening import shortened
 
-Element: TypeAlias = tuple[str, int, int]
+type Element = tuple[str, int, int]
 """The identity of an element on every replica: the replica and the counter of its insertion, and its offset."""
 
 

@@ -1,7 +1,5 @@
 """Read and check the plain form of a sequence of runs. `crdts.sequences.runs.codec` describes the form."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Any

@@ -7,7 +7,7 @@ in the new text, and the pieces are compared one by one. The result is then corr
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 DIFFERENCES_MAX: Final = 256
 """The maximum number of differing elements. With more, both texts are divided, or a piece is replaced as a whole."""
@@ -15,10 +15,8 @@ DIFFERENCES_MAX: Final = 256
 PASSAGE_LENGTH: Final = 16
 """The minimum length of a passage at which the texts are divided."""
 
-S = TypeVar("S", str, tuple[Any, ...])
 
-
-class Edit(NamedTuple, Generic[S]):
+class Edit[S: (str, tuple[Any, ...])](NamedTuple):
     """A replacement of `old[start:stop]`."""
 
     start: int
@@ -34,19 +32,19 @@ class _Passage(NamedTuple):
     length: int
 
 
-def edits_between(old: S, new: S, passage_length: int = PASSAGE_LENGTH) -> list[Edit[S]]:
+def edits_between[S: (str, tuple[Any, ...])](old: S, new: S, passage_length: int = PASSAGE_LENGTH) -> list[Edit[S]]:
     """Return the replacements that turn `old` into `new`, in their order; positions are those in `old`."""
     return list(_edits(old, new, 0, passage_length))
 
 
-def one_edit_between(old: S, new: S) -> Edit[S]:
+def one_edit_between[S: (str, tuple[Any, ...])](old: S, new: S) -> Edit[S]:
     """Return the replacement of everything between the equal beginnings and the equal ends."""
     skipped = _count_equal(old, 0, new, 0)
     kept = _count_equal_at_end(old[skipped:], new[skipped:])
     return Edit(skipped, len(old) - kept, new[skipped : len(new) - kept])
 
 
-def _edits(old: S, new: S, start: int, passage_length: int) -> Iterator[Edit[S]]:
+def _edits[S: (str, tuple[Any, ...])](old: S, new: S, start: int, passage_length: int) -> Iterator[Edit[S]]:
     """Yield the edits between two texts. `start` is the position of `old` in the whole old text.
 
     With a `passage_length` of 0, the texts are not divided.
@@ -63,14 +61,14 @@ def _edits(old: S, new: S, start: int, passage_length: int) -> Iterator[Edit[S]]
         yield Edit(start, start + len(old), new)
 
 
-def _divided(old: S, new: S, start: int, passage_length: int) -> Iterator[Edit[S]]:
+def _divided[S: (str, tuple[Any, ...])](old: S, new: S, start: int, passage_length: int) -> Iterator[Edit[S]]:
     place = other = 0
     for passage in [*_common_passages(old, new, passage_length), _Passage(len(old), len(new), 0)]:
         yield from _edits(old[place : passage.old], new[other : passage.new], start + place, 0)
         place, other = passage.old + passage.length, passage.new + passage.length
 
 
-def _common_passages(old: S, new: S, shortest: int) -> list[_Passage]:
+def _common_passages[S: (str, tuple[Any, ...])](old: S, new: S, shortest: int) -> list[_Passage]:
     """Return passages that both texts have, in their order in both."""
     places: dict[S, int] = {}
     for place in range(len(new) - shortest + 1):
@@ -110,7 +108,7 @@ def _ascending(passages: list[_Passage]) -> list[_Passage]:
     return chain[::-1]
 
 
-def _differences(old: S, new: S) -> list[tuple[int, int, int, int]] | None:
+def _differences[S: (str, tuple[Any, ...])](old: S, new: S) -> list[tuple[int, int, int, int]] | None:
     """Return the differences as (start, stop) in both texts, or None if more than `DIFFERENCES_MAX` elements differ.
 
     `reached[k]` is the furthest place in `old` on the diagonal k (the place in `old` minus that in `new`) that `count`
@@ -156,7 +154,7 @@ def _traced(history: list[dict[int, int]], place: int, other: int) -> list[tuple
     return found[::-1]
 
 
-def _count_equal(old: S, place: int, new: S, other: int) -> int:
+def _count_equal[S: (str, tuple[Any, ...])](old: S, place: int, new: S, other: int) -> int:
     """Return how many elements are equal from two places on. It compares slices, which runs at the speed of C."""
     count, size = 0, PASSAGE_LENGTH
     longest = min(len(old) - place, len(new) - other)
@@ -169,7 +167,7 @@ def _count_equal(old: S, place: int, new: S, other: int) -> int:
     return min(count, longest)
 
 
-def _count_equal_at_end(old: S, new: S) -> int:
+def _count_equal_at_end[S: (str, tuple[Any, ...])](old: S, new: S) -> int:
     """Return how many of the last elements are equal."""
     count, size = 0, PASSAGE_LENGTH
     longest = min(len(old), len(new))

@@ -10,8 +10,6 @@ This holds only if nothing here was settled that only the other side knows to be
 join.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from itertools import pairwise, starmap
 

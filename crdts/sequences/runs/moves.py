@@ -8,8 +8,6 @@ the item, which deletes them all. So an item is never shown twice, and its place
 The name of an item is the identity of its first element, even after that element was forgotten.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Clear a sequence: delete all elements that an operation has seen, or forget them completely."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from crdts.sequences.runs.run import Run, dot_of

@@ -19,7 +19,7 @@ from functools import cached_property, lru_cache
 from hashlib import blake2b
 from itertools import accumulate, pairwise
 from math import inf
-from typing import Final, TypeAlias
+from typing import Final
 
 from crdts.dots import INDEX_MASK
 from crdts.sequences.runs.run import COUNTER_STEP, OFFSET_STEP, START, Run, counter_of, offset_of
@@ -30,7 +30,7 @@ _HASHES: Final = 1 << 30
 _NUMBERS: Final = 1 << 29  # leaves room above the highest tag for the rest of an insertion
 ITEM_NUMBERS: Final = 1 << 22  # in the name of a returned item, the hash is above these
 
-Key: TypeAlias = tuple[int, ...]
+type Key = tuple[int, ...]
 
 
 def tag_of(element: int, step: int, replica_ids: list[str]) -> int:
@@ -216,12 +216,12 @@ class Homes:
         return [key for key, _ in found], list(accumulate(changes, initial=0))
 
     @cached_property
-    def _returned(self) -> "ByTag":
+    def _returned(self) -> ByTag:
         runs = [run for run in self._sequence.runs() if is_returned(run.start)]
         return ByTag(runs, self._sequence.replica_ids)
 
     @cached_property
-    def _deleted(self) -> "ByTag":
+    def _deleted(self) -> ByTag:
         return ByTag([run for run in self._sequence.runs() if not run.visible], self._sequence.replica_ids)
 
 

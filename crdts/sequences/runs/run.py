@@ -8,12 +8,10 @@ elements of a run are progressions too: one dot for all if they were deleted at 
 down backspace.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from operator import attrgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from crdts.dots import FIRST, INDEX_BITS, INDEX_MASK
 
@@ -29,9 +27,7 @@ SETTLED_CLOCK: Final = 0  # below every other clock: future operations are newer
 
 RUN_LENGTH_MAX: Final = 512  # visible elements; limits how much an edit inside a run copies
 
-Deletion: TypeAlias = tuple[
-    int, int
-]  # the packed dot that deleted a run's first element; what it grows by: -FIRST, 0, FIRST
+type Deletion = tuple[int, int]  # the packed dot that deleted a run's first element; what it grows by: -FIRST, 0, FIRST
 
 
 def identity(dot: int, offset: int) -> int:
@@ -212,7 +208,7 @@ class Run:
         return not other.deletions
 
 
-Row: TypeAlias = tuple[Any, ...]
+type Row = tuple[Any, ...]
 """A run as a tuple, the content first."""
 
 row_of: Final[Callable[[Run], Row]] = attrgetter(

@@ -1,16 +1,13 @@
 """Forget the parts of a sequence that are no longer needed because they are stable."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from itertools import pairwise
-from typing import TypeAlias
 
 from crdts.sequences.runs.run import RUN_LENGTH_MAX, Deletion, Run, dot_of
 from crdts.sequences.runs.sequence import RunSequence
 
-Covers: TypeAlias = Callable[[int], bool]
+type Covers = Callable[[int], bool]
 
 
 def can_settle(sequence: RunSequence, covers: Covers) -> bool:

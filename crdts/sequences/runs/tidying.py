@@ -13,8 +13,6 @@ whether it arrives before or afterwards.
 `tidy` forgets more than these, because it names new parents; see `crdts.sequences.runs.bypassing`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 

@@ -5,8 +5,6 @@ McCreight, "Organization and maintenance of large ordered indices", 1972; counte
 are split when they are full and dropped when they are empty; `rebuild` packs them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice, pairwise
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Play a script with the type inside an `ORMap`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

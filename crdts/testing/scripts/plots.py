@@ -1,7 +1,5 @@
 """Invent scripts. Most are tiny, because most faults show in two or three calls, and later calls often hide them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain, combinations_with_replacement, cycle, islice, product
 from random import Random

@@ -4,8 +4,6 @@ Drawing a command takes longer than running it. And independent draws seldom con
 name the same element, or have the same score. So the pool prefers commands that share an argument.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from random import Random

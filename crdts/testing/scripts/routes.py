@@ -8,11 +8,9 @@ The search works on bare copies and tells no story, which is several times faste
 takes it again step by step. Only that decides, and it raises the `Discrepancy`.
 """
 
-from __future__ import annotations
-
 from itertools import permutations
 from random import Random
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from crdts.testing.history import Issued
 from crdts.testing.member import Member
@@ -34,10 +32,10 @@ class _State(NamedTuple):
     route: Route
 
 
-Step: TypeAlias = Issued | _State | str
+type Step = Issued | _State | str
 """An operation to apply, a state to merge, or "restart" or "stabilize"."""
 
-Route: TypeAlias = tuple[Step, ...]
+type Route = tuple[Step, ...]
 
 
 class Routes:

@@ -7,8 +7,6 @@ A correct type may show its dots, its times or its writers, or draw random numbe
 differ rightly. So before a check fails, it varies only that detail, and passes if this alone changes the value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import repeat

@@ -1,11 +1,9 @@
 """A script: which writer makes which call, and what it has seen by then. Also how to simplify one that fails."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 from string import ascii_lowercase
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from crdts.testing.command import Command
 
@@ -52,7 +50,7 @@ class Call(NamedTuple):
     is_outdated: bool = False
 
 
-Script: TypeAlias = tuple[Call, ...]
+type Script = tuple[Call, ...]
 
 
 def simpler(script: Script, commands: Sequence[Command]) -> Iterator[Script]:

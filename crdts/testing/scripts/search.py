@@ -6,8 +6,6 @@ calls are also made inside a map (`in_map.py`), by one writer in several ways (`
 process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial

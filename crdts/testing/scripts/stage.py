@@ -1,7 +1,5 @@
 """`Stage`: a cluster that plays the calls of a script as nodes would make them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any

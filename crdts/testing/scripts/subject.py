@@ -1,7 +1,5 @@
 """`Subject`: a type under test, with the arguments of `check_convergence`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property

@@ -3,14 +3,11 @@
 import sys
 from collections.abc import Callable, Sequence
 from itertools import zip_longest
-from typing import Generic, TypeVar
 
 import click
 
 from replication.commands.output.lines import counted, echo, note
 from replication.commands.output.progress import STEP, progress
-
-T = TypeVar("T")
 
 PADDED_MAX = 40
 """Characters. A longer cell shifts only its own row."""
@@ -25,7 +22,7 @@ format_option = click.option(
 )
 
 
-class Listing(Generic[T]):
+class Listing[T]:
     """Prints items as they arrive.
 
     Args:

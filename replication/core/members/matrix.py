@@ -89,7 +89,7 @@ class Matrix:
         self._groups = {vector: members for vector, members in renumbered.items() if members}
         self.changes += 1
 
-    def settle(self, current: "Matrix", counted: int) -> None:
+    def settle(self, current: Matrix, counted: int) -> None:
         """Copy what the `counted` members hold from `current`; keep what is known of all others."""
         settled: dict[VersionVector, int] = {}
         for vector, members in current.groups():

@@ -99,7 +99,7 @@ class KeyWriters:
         types = [name for name, version in self.versions().items() if writer in version]
         return bool(types) and type_name not in types
 
-    def lacking_in(self, other: "KeyWriters", writers: Collection[str]) -> dict[str, Endings]:
+    def lacking_in(self, other: KeyWriters, writers: Collection[str]) -> dict[str, Endings]:
         """Return, by type, the endings of those of some writers that have operations here but none in another state."""
         found: dict[str, Endings] = {}
         for type_name, version in self.versions().items() if writers else ():

@@ -4,7 +4,6 @@ A state of a million elements takes a tenth of a second to encode and a second t
 """
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from calliope.runtime.threads import run_in_thread
 from calliope.stores.replica_store import StoredState
@@ -12,8 +11,6 @@ from replication.keys.states.key_state import KeyState
 
 LARGE_BYTES = 256 * 1024
 """From this size on, a state is encoded, decoded and merged in a thread."""
-
-T = TypeVar("T")
 
 
 async def encoded(state: KeyState) -> StoredState:
@@ -49,5 +46,5 @@ async def merged(state: KeyState, other: KeyState) -> StoredState:
     return await _run(state.byte_count + other.byte_count, merge)
 
 
-async def _run(byte_count: int, function: Callable[[], T]) -> T:
+async def _run[T](byte_count: int, function: Callable[[], T]) -> T:
     return function() if byte_count < LARGE_BYTES else await run_in_thread(function)

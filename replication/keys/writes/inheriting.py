@@ -58,7 +58,7 @@ class Logs(Owners):
     ask: Callable[[], None]
     is_caught_up: bool = False
 
-    def __deepcopy__(self, memo: object) -> "Logs":
+    def __deepcopy__(self, memo: object) -> Logs:
         return self  # a deep copy of a value from `get` must not copy the node
 
     def __reduce__(self) -> tuple[type[Owners], tuple[()]]:

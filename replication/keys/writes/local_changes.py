@@ -1,15 +1,13 @@
 """`LocalChanges`: the changes made to a value from `get`, until they are submitted."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from crdts import Crdt, Operation
 from crdts.causality.allowance import allowance
 from crdts.causality.owners import Owners
 from crdts.elements.copies import reload, watch
 from replication.keys.writes.commit_batch import CommitBatch
-
-C = TypeVar("C", bound=Crdt)
 
 
 class LocalChanges:
@@ -84,7 +82,7 @@ class LocalChanges:
         reload(value, renewed)
 
 
-def handed_out(state: C, key: str, time: Callable[[], float | None], owners: Owners) -> C:
+def handed_out[C: Crdt](state: C, key: str, time: Callable[[], float | None], owners: Owners) -> C:
     """Return a copy of a state that records the changes made to it, and knows the time and the owners of rights."""
     value: C = state.copy()
     value.use_time(time)
@@ -94,7 +92,7 @@ def handed_out(state: C, key: str, time: Callable[[], float | None], owners: Own
     return value
 
 
-def handed_out_again(value: C, key: str) -> C:
+def handed_out_again[C: Crdt](value: C, key: str) -> C:
     """Return another copy of a value from `get` that has not been changed."""
     copy: C = value.copy()
     copy.listen(LocalChanges(key, value.replica_id))

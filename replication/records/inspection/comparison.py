@@ -9,7 +9,7 @@ Both journals list their keys in the same order, so the comparison holds one pag
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from calliope.journal import Journal
 from crdts import Crdt
@@ -17,7 +17,7 @@ from replication.keys.names import DOCUMENTS, is_hidden
 from replication.records import form
 from replication.records.inspection.journal_keys import FoundKey, found_keys
 
-Outcome: TypeAlias = Literal["equal", "different", "behind", "unreadable"]
+Outcome = Literal["equal", "different", "behind", "unreadable"]
 
 
 class ComparedKey(NamedTuple):

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 _TOKEN = re.compile(
     r"""--[^\n]*|/\*.*?(?:\*/|\Z)|('(?:[^']|'')*'|"(?:[^"]|"")*"|`[^`]*`|\[[^\]]*\]|[:@$]?\w+|->>?|[<>=!]+|\S)""",
@@ -53,7 +53,7 @@ class Result(NamedTuple):
     kind: str
 
 
-Term: TypeAlias = Path | Result | Token
+type Term = Path | Result | Token
 """One side of a comparison. A token is a parameter or a literal text."""
 
 
@@ -65,8 +65,8 @@ class Comparison(NamedTuple):
     right: Term
 
 
-_Node: TypeAlias = "Token | list[_Node]"  # a list is what stands in parentheses
-_Operand: TypeAlias = list[_Node]
+type _Node = Token | list[_Node]  # a list is what stands in parentheses
+type _Operand = list[_Node]
 
 
 def tokens_of(sql: str) -> list[Token]:

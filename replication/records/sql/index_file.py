@@ -10,7 +10,6 @@ import os
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeVar
 
 import apsw
 
@@ -21,8 +20,6 @@ from calliope.stores.sqlite.files.inherited import new_connection
 from calliope.stores.sqlite.files.page import PAGE_BYTES, RESERVED_BYTES
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from replication.restarts.node_lock import try_lock
-
-R = TypeVar("R")
 
 APPLICATION_ID = 0x43616C52  # "CalR"
 
@@ -73,7 +70,7 @@ class IndexFile:
             self.reader.config(apsw.SQLITE_DBCONFIG_DQS_DML, 0)  # a misspelt "name" is an error, not a text
             self._open = self._open.pop_all()
 
-    def write(self, change: Callable[[apsw.Connection], R], *, erases: bool = False) -> R:
+    def write[R](self, change: Callable[[apsw.Connection], R], *, erases: bool = False) -> R:
         """Call a function in a transaction. With `erases`, leave no overwritten value in the write-ahead log."""
         try:
             with self._writer:

@@ -3,7 +3,7 @@
 import copy
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import anyio
 
@@ -15,9 +15,6 @@ from calliope.stores.tail import Tail
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
 
-T = TypeVar("T")
-Store = TypeVar("Store", bound=MemoryStore)
-
 Content = Literal["replicated", "local", "offset"]
 """What a commit stores: changes that peers receive, plain events, or how far a worker has got."""
 
@@ -28,7 +25,7 @@ _CANCELLATION_SECONDS = 0.001
 
 
 def _observed(write: Callable[..., Awaitable[Any]], content: Content) -> Any:
-    async def method(store: "ObservedStore", *arguments: Any, **named: Any) -> Any:
+    async def method(store: ObservedStore, *arguments: Any, **named: Any) -> Any:
         return await store.commit(partial(write, store, *arguments, **named), content)
 
     return method
@@ -59,7 +56,7 @@ class ObservedStore(MemoryStore):
         if not self._closed:
             await self._observe("received", "replicated")
 
-    async def commit(self, write: Callable[[], Awaitable[T]], content: Content) -> T:
+    async def commit[T](self, write: Callable[[], Awaitable[T]], content: Content) -> T:
         """Make a commit between its two reports."""
         await self._report("before", content)
         result = await write()
@@ -79,7 +76,7 @@ class ObservedStore(MemoryStore):
             self._check_open()
 
 
-def copy_of(store: Store) -> Store:
+def copy_of[Store: MemoryStore](store: Store) -> Store:
     """Return an open store with the contents of a closed one."""
     anew = {id(store.tail): Tail(store.tail.position), id(store.log_tail): LogTail(store.log_tail.position)}
     # Records and entries never change, and copying them would make each restart slower than the one before.

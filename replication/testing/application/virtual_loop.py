@@ -42,9 +42,9 @@ class VirtualLoop(asyncio.SelectorEventLoop):
             raise RuntimeError("all tasks wait, and no timer is set")
         self.now += idle_seconds + TURN_SECONDS
 
-    def run_in_executor(
+    def run_in_executor[*Arguments](
         self, executor: Any, func: Callable[[*Arguments], Any], *args: *Arguments
-    ) -> "asyncio.Future[Any]":
+    ) -> asyncio.Future[Any]:
         """Call a function at once, in this thread."""
         future = self.create_future()
         try:

@@ -48,7 +48,7 @@ class WallClockLoop(VirtualLoop):
         super().skip(seconds)
         self._set_clock()
 
-    def call_soon(
+    def call_soon[*Arguments](
         self, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
     ) -> asyncio.Handle:
         """Schedule a callback, such as the next step of a task."""

@@ -29,7 +29,7 @@ class Service:
         url: the URL of its HTTP API.
     """
 
-    def __init__(self, process: "subprocess.Popen[str]") -> None:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
         assert process.stdout is not None
         ready, _, _ = select.select([process.stdout], [], [], PATIENCE_SECONDS)
@@ -57,7 +57,7 @@ class Machine:
         self.processes: list[subprocess.Popen[str]] = []
         self._terminals: list[int] = []
 
-    def begin(self, *arguments: str, output: int = subprocess.PIPE) -> "subprocess.Popen[str]":
+    def begin(self, *arguments: str, output: int = subprocess.PIPE) -> subprocess.Popen[str]:
         process = subprocess.Popen(
             [*COMMAND, *arguments],
             cwd=self.folder,
@@ -69,7 +69,7 @@ class Machine:
         self.processes.append(process)
         return process
 
-    def page_in_terminal(self, *arguments: str) -> "tuple[subprocess.Popen[str], str]":
+    def page_in_terminal(self, *arguments: str) -> tuple[subprocess.Popen[str], str]:
         """Start a command whose output is a terminal; return it, and the address of its page."""
         ours, theirs = os.openpty()
         self._terminals.append(ours)

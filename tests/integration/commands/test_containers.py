@@ -121,7 +121,7 @@ class Platform:
                 await self._written.wait()
 
 
-def _read_until(process: "subprocess.Popen[str]", text: str) -> None:
+def _read_until(process: subprocess.Popen[str], text: str) -> None:
     assert process.stderr is not None
     assert any(text in line for line in process.stderr)
 

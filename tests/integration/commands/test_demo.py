@@ -37,7 +37,7 @@ COLUMNS = (
 HUNG_SECONDS = 240
 
 
-def started(folder: Path, *arguments: str) -> "subprocess.Popen[str]":
+def started(folder: Path, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "examples.demo", *arguments],
         cwd=folder,
@@ -48,7 +48,7 @@ def started(folder: Path, *arguments: str) -> "subprocess.Popen[str]":
     )
 
 
-def ended(demo: "subprocess.Popen[str]") -> tuple[int, str, str]:
+def ended(demo: subprocess.Popen[str]) -> tuple[int, str, str]:
     with demo:
         try:
             shown, errors = demo.communicate(timeout=HUNG_SECONDS)

@@ -42,7 +42,7 @@ def status_of(url: str, token: str = "") -> int:
             return error.code
 
 
-def page_of(process: "subprocess.Popen[str]") -> tuple[str, str]:
+def page_of(process: subprocess.Popen[str]) -> tuple[str, str]:
     """Return the URL in the next line of a command, and the token in the file that the line names."""
     line = r"The page is at (\S+)/ui \(its token is in (\S+)\)\. For a container, run: docker exec CONTAINER cat \2\n"
     url, file = re.fullmatch(line, process.stdout.readline()).groups()

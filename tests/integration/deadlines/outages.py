@@ -35,7 +35,7 @@ class Row:
 
     name: str
     roles: list[str]
-    run: Callable[["Trial"], Awaitable[None]]
+    run: Callable[[Trial], Awaitable[None]]
     needs_asyncio: bool = False
     has_deadline: bool = True
 
@@ -60,7 +60,7 @@ class Outage:
 class Trial:
     """One row with one kind of deadline."""
 
-    def __init__(self, row: Row, kind: str, outage: Outage, folder: Path, course: "_Course") -> None:
+    def __init__(self, row: Row, kind: str, outage: Outage, folder: Path, course: _Course) -> None:
         self.title, self.row, self.mistake = f"{row.name}, under {kind}", row, ""
         self.is_ready, self.has_returned = anyio.Event(), anyio.Event()
         self._kind, self._course = kind, course

@@ -22,8 +22,8 @@ class Box(Base):
     twice: Mapped[int] = mapped_column(Computed("2 * n", persisted=True))
     tags = mapped_column(JSON, default=list)
     notes = mapped_column(JSON, default=list, deferred=True)
-    boxes: Mapped[list["Box"]] = relationship()
-    stamps: Mapped[list["Stamp"]] = relationship(lazy="joined")
+    boxes: Mapped[list[Box]] = relationship()
+    stamps: Mapped[list[Stamp]] = relationship(lazy="joined")
 
 
 class Stamp(Base):

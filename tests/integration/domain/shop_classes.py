@@ -29,9 +29,9 @@ class Order(Base):
     status: Mapped[Status] = mapped_column(default=Status.PLACED)
     total: Mapped[int] = mapped_column(default=0)
     notes: Mapped[list[str]] = mapped_column(JSON, default=list)
-    lines: Mapped[list["Line"]] = relationship(back_populates="order", cascade="all, delete-orphan", order_by="Line.id")
-    shown: Mapped[list["Line"]] = relationship(viewonly=True)
-    labels: Mapped[list["Label"]] = relationship(secondary=LABELLED)
+    lines: Mapped[list[Line]] = relationship(back_populates="order", cascade="all, delete-orphan", order_by="Line.id")
+    shown: Mapped[list[Line]] = relationship(viewonly=True)
+    labels: Mapped[list[Label]] = relationship(secondary=LABELLED)
 
 
 class Line(Base):

@@ -44,7 +44,7 @@ class Page(Base):
         mapped_column("x", default=0), mapped_column("updates", default=0, onupdate=text("updates + 1"))
     )
     parent_id: Mapped[int | None] = mapped_column(ForeignKey("page.id"))
-    children: Mapped[list["Page"]] = relationship()
+    children: Mapped[list[Page]] = relationship()
 
 
 async def edited(edit, listener=None, when="before_update"):

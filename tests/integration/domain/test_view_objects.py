@@ -215,7 +215,7 @@ async def test_dataclasses_subclasses_and_awaited_attributes_work(club):
         id: Mapped[int] = mapped_column(primary_key=True)
         mother_id: Mapped[int | None] = mapped_column(ForeignKey("animal.id"), init=False)
         kind: Mapped[str] = mapped_column(init=False)
-        young: Mapped[list["Animal"]] = relationship(default_factory=list)
+        young: Mapped[list[Animal]] = relationship(default_factory=list)
         __mapper_args__ = {"polymorphic_on": "kind", "polymorphic_identity": "animal"}  # noqa: RUF012
 
     class Cat(Animal):

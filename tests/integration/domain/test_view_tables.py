@@ -61,7 +61,7 @@ class Team(Base):
     facts = mapped_column(JSON, default=lambda: {"tags": [1]})
     address = mapped_column(PickleType)
     home: Mapped[Address] = composite(mapped_column("city", default="Ulm"))
-    people: Mapped[list["Person"]] = relationship()
+    people: Mapped[list[Person]] = relationship()
 
 
 class Person(Base):

@@ -55,7 +55,7 @@ class Row:
     name: str
     store: str
     holder: Holder
-    check: Callable[["Trial"], Awaitable[None]]
+    check: Callable[[Trial], Awaitable[None]]
     is_in_ci: bool
 
 

@@ -3,17 +3,15 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from types import coroutine as generator_coroutine
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import anyio
-
-T = TypeVar("T")
 
 Manner = Literal["scope", "task", "resumption"]
 """How a call is cancelled: by an anyio scope, by asyncio (which ignores shields), or just as it would resume."""
 
 
-async def cancelled_at_every_wait(
+async def cancelled_at_every_wait[T](
     manner: Manner, operation: Callable[[], Coroutine[Any, Any, T]]
 ) -> AsyncIterator[int]:
     """Yield the number of each wait after the operation was cancelled there, until there are no more waits."""

@@ -11,11 +11,9 @@ from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass
 from itertools import count
 from operator import attrgetter
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from calliope import Journal, RecordedEvent
-
-A = TypeVar("A")
 
 STREAMS = 5
 SIZES = (1, 1, 3, 1, 7)
@@ -65,7 +63,7 @@ def event_id(run: int, caller: int, request: int) -> str | None:
     return f"{run}-{caller}-{request}" if (caller + request) % 3 else None
 
 
-async def work(
+async def work[A](
     journal: Journal,
     run: int,
     callers: int,

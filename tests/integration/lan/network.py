@@ -45,7 +45,7 @@ def why_impossible() -> str:
 class Namespace:
     """A network stack with only a loopback interface."""
 
-    def __init__(self, lan: "Lan") -> None:
+    def __init__(self, lan: Lan) -> None:
         self.lan = lan
         holder = lan.start(["unshare", "--net", "sh", "-c", "echo made && exec cat"])
         assert holder.stdout.readline() == "made\n"
@@ -61,18 +61,18 @@ class Namespace:
 
 
 class Switch(Namespace):
-    def __init__(self, lan: "Lan") -> None:
+    def __init__(self, lan: Lan) -> None:
         super().__init__(lan)
         self.ip("link add name switch type bridge mcast_snooping 0", "link set switch up")
 
 
 class Host(Namespace):
-    def __init__(self, lan: "Lan", name: str) -> None:
+    def __init__(self, lan: Lan, name: str) -> None:
         super().__init__(lan)
         self.name = name
         self._ports: dict[str, tuple[Switch, str]] = {}
 
-    def plug(self, switch: Switch, *addresses: str, adapter: str = "eth0", forwards: bool = True) -> "Host":
+    def plug(self, switch: Switch, *addresses: str, adapter: str = "eth0", forwards: bool = True) -> Host:
         """Connect a new adapter to a switch. It replaces an adapter with the same name."""
         if adapter in self._ports:
             self.unplug(adapter)
@@ -95,7 +95,7 @@ class Host(Namespace):
         switch, port = self._ports[adapter]
         switch.ip(f"link set {port} up", f"link set {port} {'master switch' if forwards else 'nomaster'}")
 
-    def node(self, replica_id: str = "", *, code: Path = THIS_RELEASE, **options: object) -> "Device":
+    def node(self, replica_id: str = "", *, code: Path = THIS_RELEASE, **options: object) -> Device:
         """Start a node with the journal of this host. The options are those of `Node.open`."""
         usual = {"listen": "0.0.0.0:0", "discover": True, "cluster": "shop", "secret": SECRET}
         device = Device(self, {"replica_id": replica_id or self.name, **usual, **options}, code)

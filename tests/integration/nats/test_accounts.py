@@ -42,7 +42,7 @@ class Identity:
         self._pair = nkeys.from_seed(bytearray(self.seed.encode()))
         self.key = self._pair.public_key.decode()
 
-    def vouch_for(self, subject: "Identity", kind: str, **claims: object) -> str:
+    def vouch_for(self, subject: Identity, kind: str, **claims: object) -> str:
         """Return a signed JWT."""
         body = {"iss": self.key, "sub": subject.key, "name": kind, "nats": {"type": kind, "version": 2, **claims}}
         parts = [json.dumps(each).encode() for each in ({"typ": "JWT", "alg": "ed25519-nkey"}, body)]

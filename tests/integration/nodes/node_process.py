@@ -29,7 +29,7 @@ class Written:
 class Replica:
     """Executes the commands for a node."""
 
-    def __init__(self, node: Node, run: str, pipe: "Pipe") -> None:
+    def __init__(self, node: Node, run: str, pipe: Pipe) -> None:
         self._node = node
         self._pipe = pipe
         self._replicator = node.replicator

@@ -114,7 +114,7 @@ async def test_discovery_begins_again_after_its_sockets_could_not_be_opened(
     assert heard.found == ["127.0.0.1:7402"]
 
 
-def elsewhere(*arguments: str) -> "subprocess.Popen[str]":
+def elsewhere(*arguments: str) -> subprocess.Popen[str]:
     command = [sys.executable, "-c", ELSEWHERE, *arguments]
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 

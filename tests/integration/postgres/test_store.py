@@ -3,7 +3,6 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Sized
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from random import Random
-from typing import TypeVar
 
 import anyio
 import anyio.to_thread
@@ -28,10 +27,7 @@ from tests.integration.postgres.statements import PATIENCE_SECONDS, of
 pytestmark = pytest.mark.anyio
 
 
-T = TypeVar("T")
-
-
-async def at_last(call: Callable[[], Awaitable[T]]) -> T:
+async def at_last[T](call: Callable[[], Awaitable[T]]) -> T:
     """Repeat a call until it succeeds, because the limits of the URL may be too short for a busy machine."""
     with anyio.fail_after(PATIENCE_SECONDS):
         while True:

@@ -42,7 +42,7 @@ class Item(Base):
     tags: Mapped[list | None] = mapped_column(JSON)
     size: Mapped[Size | None]
     price: Mapped[Decimal | None]
-    parts: Mapped[list["Part"]] = relationship(back_populates="item")
+    parts: Mapped[list[Part]] = relationship(back_populates="item")
 
 
 class Part(Base):

@@ -39,7 +39,7 @@ WRITES: dict[type, tuple[str, ...]] = {
 }
 """The coroutines that are points. So is each commit that changes a view."""
 
-_running: ContextVar["Process | None"] = ContextVar("running", default=None)
+_running: ContextVar[Process | None] = ContextVar("running", default=None)
 _busy: set[str] = set()
 _numbers = count()
 

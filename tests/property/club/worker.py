@@ -40,7 +40,7 @@ class Worker(Process):
         is_repaired: whether the handlers accept bad events.
     """
 
-    def __init__(self, version: int, on_handled: Callable[["Worker", str, Line], None]) -> None:
+    def __init__(self, version: int, on_handled: Callable[[Worker, str, Line], None]) -> None:
         super().__init__()
         self.version = version
         self.on_handled = on_handled

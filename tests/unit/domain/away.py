@@ -25,7 +25,7 @@ class AwayStore(MemoryStore):
         self.away = False
         self.answers_lost = 0
 
-    def copied(self) -> "AwayStore":
+    def copied(self) -> AwayStore:
         """Return a store with the current contents of this one, like a copy of its files."""
         copy = AwayStore()
         copy.journal_id = self.journal_id

@@ -43,7 +43,7 @@ class Probe:
         """Whether every run of it was closed, exactly once."""
         return self.opened == self.closed
 
-    def _open(self) -> "ProbeInlet":
+    def _open(self) -> ProbeInlet:
         self.opened += 1
         return ProbeInlet(self)
 

@@ -1,5 +1,7 @@
 """The sources of a stream's elements."""
 
+# ruff: noqa: UP037 - programs write their types in these forms too
+
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any
 

@@ -20,7 +20,7 @@ class Vault:
         delay: is called before each answer.
     """
 
-    def __init__(self, service_of: "Vault | None" = None) -> None:
+    def __init__(self, service_of: Vault | None = None) -> None:
         self.running: list[str] = []
         self.asked: list[str] = []
         self.delay: Callable[[], object] = lambda: None

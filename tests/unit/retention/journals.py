@@ -14,7 +14,7 @@ DAY = timedelta(days=1)
 
 
 class LastingStore(MemoryStore):
-    def __init__(self, site: "Site") -> None:
+    def __init__(self, site: Site) -> None:
         super().__init__()
         self.site = site
 

@@ -30,7 +30,7 @@ class Replica(Site):
         super().__init__()
         self.name = name
 
-    async def open(self, stack: AsyncExitStack) -> "Replica":
+    async def open(self, stack: AsyncExitStack) -> Replica:
         self.journal = await stack.enter_async_context(self.whole())
         self.alone = await stack.enter_async_context(self.bare())
         self.log = await log_of(self.journal)
@@ -49,7 +49,7 @@ class Replica(Site):
     async def is_archived(self, stream_id: str) -> bool:
         return await last_removed(self.store, stream_id, "replicated") is not None
 
-    async def take_from(self, origin: "Replica", entry_count: int | None = None) -> None:
+    async def take_from(self, origin: Replica, entry_count: int | None = None) -> None:
         await self.store.receive((await entries_in(origin.log, self.store.vector, 100_000))[:entry_count])
 
 

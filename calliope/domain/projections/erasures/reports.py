@@ -130,7 +130,7 @@ class ViewReport:
         """Whether the view may have moved away. Only such a report denies personal data."""
         return not self.report.has_personal_data
 
-    def marked(self, *, is_former: bool) -> "ViewReport":
+    def marked(self, *, is_former: bool) -> ViewReport:
         """Return this report as that of a former place, or of a current one."""
         return replace(self, report=replace(self.report, has_personal_data=not is_former))
 

@@ -7,7 +7,7 @@ In doubt the rebuild starts from zero.
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from calliope.domain.projections.copies import KeptCopy, Resumable, UnusableCopyError
 from calliope.domain.projections.errors import ProjectionError
@@ -17,8 +17,6 @@ from calliope.domain.projections.target import Target
 from calliope.domain.reacting.stop import Stop
 from calliope.stores.postgres.client.outages import causes_of, says_disconnected
 from calliope.stores.restoring import last_restore
-
-T = TypeVar("T")
 
 _logger = logging.getLogger(__name__)
 
@@ -43,7 +41,7 @@ async def resuming(parts: ProjectionParts[Any], stop: Stop) -> AsyncIterator[Tar
         kept.stays &= stop.requested
 
 
-async def despite_lost_connections(parts: ProjectionParts[Any], work: Callable[[], Awaitable[T]]) -> T:
+async def despite_lost_connections[T](parts: ProjectionParts[Any], work: Callable[[], Awaitable[T]]) -> T:
     """Return the result of a rebuild or a check. Repeat it after a loss that its batches cannot wait out."""
     await parts.journal.head()
     await parts.view.read()  # what is unavailable from the start is an error

@@ -8,7 +8,7 @@ would not do: a listener of the engine may run the first query, and a reader may
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 from sqlalchemy import select, text
@@ -22,8 +22,6 @@ from calliope.domain.views.engines.sqlite_driver import is_shared_memory
 from calliope.domain.views.tables.offsets import OFFSETS, owned_in
 from calliope.errors import StorageError
 from calliope.stores.postgres.client.outages import sqlstate_of
-
-T = TypeVar("T")
 
 _OWNED = select(OFFSETS.c.owned)
 
@@ -53,7 +51,7 @@ def for_one_query(engine: AsyncEngine) -> AbstractAsyncContextManager[AsyncConne
     return transaction(engine) if surrounding is None else nullcontext(surrounding)
 
 
-async def read_at_one_moment(engine: AsyncEngine, read: Callable[[AsyncConnection], Awaitable[T]]) -> T:
+async def read_at_one_moment[T](engine: AsyncEngine, read: Callable[[AsyncConnection], Awaitable[T]]) -> T:
     """Return the result of a function whose queries all see one moment. Call it again if they did not."""
     while True:
         async with _snapshot(engine) as (connection, of_views):

@@ -49,7 +49,7 @@ _HAS_SETTINGS = "calliope_has_settings"
 Kind = Literal["query", "block", "offset"]
 """Each kind of reader has its own turns, so that long blocks delay no query, and slow queries no projection."""
 
-_pools: "dict[object, SharedPool]" = {}
+_pools: dict[object, SharedPool] = {}
 
 _depth: ContextVar[int] = ContextVar("calliope_reading_depth", default=0)
 """How many transactions surround this task, or the task that started it."""

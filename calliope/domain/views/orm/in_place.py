@@ -44,7 +44,7 @@ class _Seen:
         with suppress(Exception):  # not every value can be copied
             self.copies[index] = Copy(*self.parts()[index], self._dialect)
 
-    def renewed(self) -> "_Seen":
+    def renewed(self) -> _Seen:
         with suppress(Exception):  # not every value can be copied
             return _Seen(self.attribute, self.value, self._dialect)
         return self

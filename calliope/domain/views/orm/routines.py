@@ -104,7 +104,7 @@ class Routines:
     partitions: tuple[tuple[str, str], ...] = ()
     views: frozenset[str] = frozenset()
 
-    def current(self, connection: Connection) -> "Routines":
+    def current(self, connection: Connection) -> Routines:
         """Return the routines that a database has now. That is one cheap query if they are still these."""
         dialect = connection.dialect.name
         version = connection.exec_driver_sql(_VERSIONS[dialect]).scalar() if dialect in _VERSIONS else dialect

@@ -51,7 +51,7 @@ class NatsAddress:
     max_bytes: int | None = None
 
     @classmethod
-    def parse(cls, url: str) -> "NatsAddress":
+    def parse(cls, url: str) -> NatsAddress:
         """Return the address in a URL: `nats://user:password@host:4222,host2:4222/name?replicas=3&timeout=30`.
 
         A token replaces `user:password` and has no colon. Further parameters are `max_bytes`, `tls` (yes or no) and

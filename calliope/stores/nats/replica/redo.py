@@ -83,7 +83,7 @@ class _Addition:
         """The sequence number of its last event."""
         return self.composition.version
 
-    def after(self, number: int) -> "_Addition":
+    def after(self, number: int) -> _Addition:
         """Return a message with only the events after a sequence number."""
         composition = Composition(self.stream_id, number, b"", sys.maxsize)  # fewer events need no more room
         for request in self.composition.requests[number + 1 - self.first :]:

@@ -8,13 +8,10 @@ Then follow the number of bytes (-1 for null) and the bytes of each element.
 
 from collections.abc import Sequence
 from struct import Struct, pack
-from typing import TypeVar
 
 import psycopg
 from psycopg.adapt import Dumper
 from psycopg.pq import Format
-
-Value = TypeVar("Value")
 
 _HEAD = Struct(">iiIii")
 _BIGINT, _INTEGER, _BYTEA = 20, 23, 17
@@ -67,7 +64,7 @@ def byte_strings(values: Sequence[bytes | None]) -> Column:
     return Column(_BYTEA, len(values), elements, has_nulls=None in several)
 
 
-def _repeated(values: Sequence[Value]) -> tuple[Sequence[Value], int]:
+def _repeated[Value](values: Sequence[Value]) -> tuple[Sequence[Value], int]:
     """Return values and how often to repeat them. If all values are equal, one is enough, and is encoded once."""
     if values and values.count(values[0]) == len(values):
         return values[:1], len(values)

@@ -13,7 +13,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 from anyio import CapacityLimiter
@@ -25,8 +25,6 @@ from calliope.runtime.background_tasks import detached
 from calliope.runtime.threads import run_in_thread
 from calliope.stores.postgres.client.drivers import VERSIONS_MIN, end_connection
 from calliope.stores.postgres.client.takeover import is_of_asyncpg
-
-T = TypeVar("T")
 
 RETURN_SECONDS = 2.0
 """How long a connection may take to become idle before it is broken, and a caller waits for that. A server may hang."""
@@ -40,7 +38,7 @@ _SETTINGS = (
 )
 """The attributes of psycopg 3 and psycopg2 that views and relays change, also through SQLAlchemy."""
 
-_loans: "dict[int, Loan]" = {}
+_loans: dict[int, Loan] = {}
 """The open loans, by the id of the driver's connection. A forked process must not collect its parent's."""
 
 
@@ -92,7 +90,7 @@ class Loan:
         self._in_use, self._is_over = threading.Lock(), False
         _loans[id(self.driver)] = self
 
-    def run(self, call: Callable[[], T]) -> T:
+    def run[T](self, call: Callable[[], T]) -> T:
         """Make a blocking call on the connection, unless the loan has ended. An abandoned thread may come that late."""
         with self._in_use:
             if self._is_over:
@@ -229,7 +227,7 @@ async def completed(work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         await ended.wait()
 
 
-async def cancelled_once(statement: Coroutine[Any, Any, T]) -> T:
+async def cancelled_once[T](statement: Coroutine[Any, Any, T]) -> T:
     """Await a statement of psycopg 3. After a cancellation, give psycopg a moment to end it and keep its connection.
 
     A cancel scope of anyio would cancel that too, and psycopg would close the connection.

@@ -50,7 +50,7 @@ class Server:
     timeline: int = 0
 
     @classmethod
-    def of(cls, connection: Any, row: Any) -> "Server":
+    def of(cls, connection: Any, row: Any) -> Server:
         """Return the server in the answer to `WHICH_SERVER`. A pooler invents the process id that it tells a client."""
         started, is_standby, process_id = row
         told = connection.get_server_pid() if is_of_asyncpg(connection) else connection.info.backend_pid

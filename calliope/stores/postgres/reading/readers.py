@@ -6,7 +6,6 @@ the URL.
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 import psycopg
 
@@ -15,8 +14,6 @@ from calliope.stores.postgres.client.address import PostgresAddress
 from calliope.stores.postgres.client.errors import is_lost, is_replaced, may_pass, translated
 from calliope.stores.postgres.reading.reader import PostgresReader
 from calliope.stores.retry import Pauses
-
-T = TypeVar("T")
 
 REFUSED_SECONDS = 5.0
 """How long to try again if the server responds but rejects the connection: it may have no free connection just now."""
@@ -48,7 +45,7 @@ class PostgresReaders:
         self._closed = False
         self._moves = 0
 
-    def read(self, read: Callable[[PostgresReader], T]) -> T:
+    def read[T](self, read: Callable[[PostgresReader], T]) -> T:
         """Call a function with a reader of its own and return the result. Repeat while the server is unreachable.
 
         Raises:

@@ -166,11 +166,11 @@ class StoredLog:
     holder: str = ""
     losses: int = 0
 
-    def is_after(self, other: "StoredLog") -> bool:
+    def is_after(self, other: StoredLog) -> bool:
         """Return whether this log replaces another one that this process has read."""
         return (self.losses, self.version) > (other.losses, other.version)
 
-    def continues(self, earlier: "StoredLog") -> bool:
+    def continues(self, earlier: StoredLog) -> bool:
         """Return whether commits can have led from another log to this one."""
         if self.version <= earlier.version:
             return self == earlier

@@ -21,7 +21,7 @@ _READ_AND_WRITE = 0x3
 _PRIVATE = 0x2
 _SIGN = b"!"  # a database begins with "S"
 
-_shared: "weakref.WeakValueDictionary[tuple[Identity, Identity], Emptying]" = weakref.WeakValueDictionary()
+_shared: weakref.WeakValueDictionary[tuple[Identity, Identity], Emptying] = weakref.WeakValueDictionary()
 
 
 class Emptying:

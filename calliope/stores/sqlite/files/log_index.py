@@ -56,7 +56,7 @@ class Index(NamedTuple):
         """The size of a frame with its header."""
         return FRAME_HEADER_BYTES + (65_536 if self.page_bytes == 1 else self.page_bytes)
 
-    def rules_out_checkpoint_since(self, earlier: "Index") -> bool:
+    def rules_out_checkpoint_since(self, earlier: Index) -> bool:
         """Return whether SQLite has certainly not written to the database file in between."""
         if earlier.moved != earlier.moving:
             return False

@@ -136,7 +136,7 @@ class _ViewFiles(apsw.VFS):
     def xAccess(self, pathname: str, flags: int) -> bool:  # noqa: N802
         return False
 
-    def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> "_ViewFile":  # type: ignore[override] # noqa: N802
+    def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> _ViewFile:  # type: ignore[override] # noqa: N802
         flags[1] = flags[0]
         return _ViewFile(self._view)
 

@@ -25,7 +25,7 @@ class Customer:
 
     name: str
     route: Route
-    devices: list["Device"] = field(default_factory=list)
+    devices: list[Device] = field(default_factory=list)
     written: set[str] = field(default_factory=set)
     at_hub: set[str] = field(default_factory=set)
     people: list[str] = field(default_factory=list)
@@ -39,11 +39,11 @@ class Customer:
         return self.route.hub
 
     @property
-    def good(self) -> list["Device"]:
+    def good(self) -> list[Device]:
         return [each for each in self.devices if each.state == "admitted"]
 
     @property
-    def writers(self) -> list["Device"]:
+    def writers(self) -> list[Device]:
         return [each for each in self.good if not each.is_reader]
 
 

@@ -1,5 +1,7 @@
 """Tests which classes a stream holds, their stored types, and what happens to records that do not fit."""
 
+# ruff: noqa: UP040, UP046 - programs write their types in these forms too
+
 from abc import ABC
 from dataclasses import dataclass
 from enum import Enum

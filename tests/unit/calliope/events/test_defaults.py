@@ -1,5 +1,7 @@
 """A default stands in for a field of an old event only if that gives a right event."""
 
+# ruff: noqa: UP037 - programs write their types in these forms too
+
 import itertools
 import time
 from dataclasses import dataclass, field, make_dataclass

@@ -1,5 +1,7 @@
 """Events and snapshots store the value of an enum's member, so numbers from `auto()` are refused."""
 
+# ruff: noqa: UP037, UP046 - programs write their types in these forms too
+
 from dataclasses import InitVar, dataclass, make_dataclass
 from enum import Enum, StrEnum, auto
 from typing import Annotated, ClassVar, Generic, Literal, NewType, TypeVar

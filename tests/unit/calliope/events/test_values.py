@@ -1,5 +1,7 @@
 """An event is read again with equal values and types, or it is rejected before writing, with the field and value."""
 
+# ruff: noqa: UP037 - programs write their types in these forms too
+
 from collections import OrderedDict, defaultdict
 from dataclasses import dataclass
 from datetime import UTC, datetime, time, timedelta, timezone

@@ -1,5 +1,7 @@
 """A job's function gets its data with the type that it declares."""
 
+# ruff: noqa: UP037 - programs write their types in these forms too
+
 import json
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, make_dataclass

@@ -136,13 +136,13 @@ class Replica:
 
     # Actions ------------------------------------------------------------------------------------------------------
 
-    def hear(self, peer: str, *messages: Message) -> "Replica":
+    def hear(self, peer: str, *messages: Message) -> Replica:
         """Receive messages."""
         for message in messages:
             self.do(self.core.receive(self.now, peer, message))
         return self
 
-    def hear_of(self, peer: str, *others: Told, **more: object) -> "Replica":
+    def hear_of(self, peer: str, *others: Told, **more: object) -> Replica:
         """Receive a digest of a peer. If it introduces others, it uses our numbering of replicas."""
         introductions = [Introduction(told.replica_id, told.incarnation, "") for told in others]
         self.hear(peer, digest(peer, introductions=introductions, **more))
@@ -169,19 +169,19 @@ class Replica:
         """Return the replicas that the given roster bits stand for."""
         return self.core.named(self.rosters[0], int.from_bytes(members, "little"))
 
-    def meet(self, peer: str, held: VersionVector = NOTHING, **more: object) -> "Replica":
+    def meet(self, peer: str, held: VersionVector = NOTHING, **more: object) -> Replica:
         """Connect with a peer that reports what it holds, and ignore the messages that were sent to greet it."""
         self.do(self.core.connected(self.now, peer))
         self.hear(peer, digest(peer, held, **more))
         self.take_sent()
         return self
 
-    def write(self, count: int = 1, size: int = 1) -> "Replica":
+    def write(self, count: int = 1, size: int = 1) -> Replica:
         for _ in range(count):
             self._write("operations", size)
         return self
 
-    def write_event(self) -> "Replica":
+    def write_event(self) -> Replica:
         """Write an event like a handle of a replicated stream, without the core."""
         self._write("events")
         return self
@@ -190,7 +190,7 @@ class Replica:
         log_id = self.log.state.log_id
         self._add([entry(log_id, self.log.state.vector[log_id] + 1, kind, size)])
 
-    def wait(self, seconds: float) -> "Replica":
+    def wait(self, seconds: float) -> Replica:
         """Let time pass, round by round."""
         until = self.now + seconds
         while self.core.next_tick <= until:
@@ -199,7 +199,7 @@ class Replica:
         self.now = until
         return self
 
-    def compact(self, through: int) -> "Replica":
+    def compact(self, through: int) -> Replica:
         """Delete operations up to a log position, as if the states contained them."""
         self.log.forget_operations(through)
         self.core.compacted(self.log.state.floor)

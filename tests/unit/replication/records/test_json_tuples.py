@@ -1,5 +1,7 @@
 """A tuple of fixed length in a `Json` field is one value."""
 
+# ruff: noqa: UP037, UP046 - programs write their types in these forms too
+
 from collections.abc import Mapping
 from dataclasses import dataclass, make_dataclass
 from typing import Annotated, Generic, NamedTuple, NotRequired, TypeVar

@@ -39,7 +39,7 @@ def test_a_problem_is_printed_and_gives_the_exit_code_1(path: Path) -> None:
         ("party", "MODULE:NAME"),
         ("no_such_module:Event", "No module named"),
         (f"{CLASSES}:Absent", "no attribute 'Absent'"),
-        (f"{CLASSES}:calliope", "an event type is a dataclass"),
+        ("math:pi", "an event type is a dataclass"),
     ],
 )
 def test_a_wrong_name_gives_the_exit_code_2(path: Path, name: str, message: str) -> None:

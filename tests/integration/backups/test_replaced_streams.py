@@ -68,7 +68,7 @@ async def test_a_removal_during_a_read_does_not_hide_the_new_stream(journal, mon
 
 @pytest.mark.parametrize("is_archived", [False, True])
 @pytest.mark.parametrize("query", ["new", "running", "live"])
-async def test_a_query_of_a_stream_that_is_archived_as_a_whole_warns(
+async def test_a_query_of_a_stream_that_is_archived_as_a_whole_raises_or_warns(
     journal, tmp_path, query, is_archived, monkeypatch, caplog
 ):
     monkeypatch.setattr(reading, "PAGE_RECORDS_MAX", 1)
@@ -85,5 +85,9 @@ async def test_a_query_of_a_stream_that_is_archived_as_a_whole_warns(
     journal.store.tail.reset(await journal.head())
     assert await journal.event_stream("unused", UntypedEvent).records().run_collect() == []
     assert not caplog.text
-    assert (await records.pull(1), caplog.text.count("archived as a whole")) == (written, is_archived)
+    if is_archived and query == "new":
+        with pytest.raises(EventsRemovedError, match="archived as a whole"):
+            await records.pull(1)
+    else:
+        assert (await records.pull(1), caplog.text.count("archived as a whole")) == (written, is_archived)
     await records.aclose()

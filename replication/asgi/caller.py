@@ -1,7 +1,7 @@
 """`Caller`: makes the short calls of a worker, and repeats them at the next node where that is safe."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from threading import get_ident
 from typing import Any, NamedTuple
@@ -44,8 +44,8 @@ class ValueCall(NamedTuple):
 class Caller:
     """Calls the node from any event loop. Each call waits while another worker takes over."""
 
-    def __init__(self, socket: Socket) -> None:
-        self._socket = socket
+    def __init__(self, socket: Socket, replica_id: str) -> None:
+        self._socket, self._replica_id = socket, replica_id
         self._copies: dict[int, Copies] = {}  # only for the thread inside `running`, so no two threads share a value
 
     @asynccontextmanager
@@ -84,22 +84,28 @@ class Caller:
                 return await self.call(partial(attempt, kept), is_repeatable=is_repeatable)
         return await self.call(partial(attempt, None), is_repeatable=is_repeatable)
 
-    async def wait(self, *call: object, replica_id: str, replicas: Replicas, timeout: float | None) -> None:
-        """Make a call that only waits for other replicas. Its time also runs while the node's worker stands still.
-
-        Each attempt has the whole time, so that the call still waits for a takeover. This does not suit `update` and
-        `delete`: their timeout does not cover the functions of other workers, and its error says that they are stored.
-        """
+    async def wait(self, *call: object, replicas: Replicas, timeout: float | None) -> None:
+        """Make a call that only waits for other replicas; see `in_time`."""
 
         async def attempt(channel: Channel) -> None:
-            with anyio.move_on_after(None if timeout is None else timeout + ANSWER_SECONDS):
+            with self.in_time(replicas, timeout):
                 await begun(channel, *call, timeout)
-                return
-            # Without the node, the number of members is unknown. A wait needs at least one other replica.
-            required = 2 if isinstance(replicas, str) else max(replicas, 2)
-            raise QuorumTimeoutError(required, [replica_id], ["the worker that runs the node has not answered"])
 
         await self.call(attempt, is_repeatable=True)
+
+    @contextmanager
+    def in_time(self, replicas: Replicas, timeout: float | None) -> Iterator[None]:
+        """Let the timeout of one attempt run also while the node's worker stands still.
+
+        Each attempt has the whole time, so that a call still waits for a takeover. This does not suit `update` and
+        `delete`: their timeout does not cover the functions of other workers, and its error says that they are stored.
+        """
+        with anyio.move_on_after(None if timeout is None else timeout + ANSWER_SECONDS):
+            yield
+            return
+        # Without the node, the number of members is unknown. A wait needs at least one other replica.
+        required = 2 if isinstance(replicas, str) else max(replicas, 2)
+        raise QuorumTimeoutError(required, [self._replica_id], ["the worker that runs the node has not answered"])
 
 
 async def begun(channel: Channel, *call: object) -> Any:

@@ -123,4 +123,4 @@ async def test_a_request_that_gets_no_descriptor_is_refused_and_frees_that_of_it
 async def test_a_call_that_gets_no_descriptor_says_so(tmp_path, monkeypatch):
     monkeypatch.setattr(connecting, "DESCRIPTOR_SECONDS", 0)
     with pytest.raises(JournalBusyError, match="no free file descriptor"), no_descriptors():
-        await SharedReplicator(lambda: tmp_path / "keys").find("cart")
+        await SharedReplicator(lambda: tmp_path / "keys", "shop").find("cart")

@@ -63,6 +63,7 @@ async def test_waits_keep_their_timeout_while_the_nodes_worker_stands_still(fold
                 for wait in (
                     worker.sync,
                     worker.records.sync,
+                    partial(worker.replicator.find, "cart", "majority"),
                     partial(worker.wait_until_held, "all"),
                     partial(sales.persist, Sale(1), replicas="majority"),
                 ):

@@ -220,7 +220,7 @@ async def test_a_worker_that_stops_lets_a_change_finish(name, monkeypatch):
         return await append(store, changes)
 
     async def change():
-        tokens.append(await CHANGES[name](SharedReplicator(lambda: socket)))  # it raises if it is cut off
+        tokens.append(await CHANGES[name](SharedReplicator(lambda: socket, "worker")))  # it raises if it is cut off
 
     with tempfile.TemporaryDirectory() as folder, anyio.fail_after(60):
         async with api() as served, anyio.create_task_group() as tasks:

@@ -43,7 +43,7 @@ async def entrances() -> AsyncIterator[SimpleNamespace]:
         await stack.enter_async_context(calls.serving(socket))
         http = await stack.enter_async_context(api_of(c))
         stack.enter_context(pytest.MonkeyPatch.context()).setattr(CoreAgreement, "caught_up", noted)
-        worker = SharedReplicator(lambda: socket)
+        worker = SharedReplicator(lambda: socket, "worker")
         yield SimpleNamespace(network=network, a=a, keys=c.replicator, worker=worker, http=http, fetches=fetches)
 
 

@@ -16,7 +16,7 @@ from abc import abstractmethod
 from collections.abc import Collection, Iterable, Iterator
 from decimal import Decimal
 from numbers import Integral
-from typing import Any
+from typing import Any, Literal
 
 from crdts.causality.allowance import check_size
 from crdts.causality.clock import Clock
@@ -62,6 +62,22 @@ class Index:
                 self.ambiguous.add(value)
 
 
+class Demand:
+    """Stands for the index of a value and of its copies while they have none, and is false like None.
+
+    Attributes:
+        is_felt: Whether one of them has had to build an index. That has only its own elements, so it serves no other.
+    """
+
+    __slots__ = ("is_felt",)
+
+    def __init__(self) -> None:
+        self.is_felt = False
+
+    def __bool__(self) -> Literal[False]:
+        return False
+
+
 class _Probe:
     """Stands for a value in a lookup, and keeps the key that was equal. A dictionary does not return its keys."""
 
@@ -85,13 +101,13 @@ class Keyed:
     """What sets and maps have in common: they find their elements or keys as Python does.
 
     A subclass has the slot `_equals`. It sets it to None when it is emptied, loaded or joined; a copy takes the
-    original's. It calls `_note` for each `EncodedValue` that becomes a key in another way. The index is built when a
-    lookup first needs it.
+    original's `_index_for_copy`. It calls `_note` for each `EncodedValue` that becomes a key in another way. The index
+    is built when a lookup first needs it.
     """
 
     __slots__ = ()
 
-    _equals: Index | None
+    _equals: Index | Demand | None
 
     @abstractmethod
     def _stores(self) -> tuple[Collection[Any], ...]:
@@ -152,8 +168,9 @@ class Keyed:
         if self._lacks_encoded():
             return ()
         index, stores = self._index(), self._stores()
-        found = [each for each in index.ambiguous if len(index.forms[each]) > 1]
-        return {*found, *[each for store in stores for each in index.ambiguous if each in store]}
+        ambiguous = [*index.ambiguous]  # a copy in another thread may add to the set
+        found = [each for each in ambiguous if len(index.forms[each]) > 1]
+        return {*found, *[each for store in stores for each in ambiguous if each in store]}
 
     def _twins(self) -> list[list[Any]]:
         """Return the forms of each element that is there in several."""
@@ -225,14 +242,30 @@ class Keyed:
         return not (EncodedValue._was_created and (self._equals or self._index()).size)
 
     def _index(self) -> Index:
-        if self._equals is None or self._equals.classes != len(NAMES):  # a new class makes more elements readable
-            self._equals = Index(self._stores())  # type: ignore[misc] # the subclass has the slot
-        return self._equals
+        index = self._equals
+        if not index or index.classes != len(NAMES):  # a new class makes more elements readable
+            if isinstance(index, Demand):
+                index.is_felt = True
+            self._equals = index = Index(self._stores())  # type: ignore[misc] # the subclass has the slot
+        return index
+
+    def _index_for_copy(self) -> Index | Demand | None:
+        """Return the `_equals` of a new copy.
+
+        A value that only receives operations needs no index. Once a copy has needed one, it builds one all the same,
+        so that its later copies share it.
+        """
+        index = self._equals
+        if index is None:
+            if EncodedValue._was_created:
+                self._equals = index = Demand()  # type: ignore[misc] # the subclass has the slot
+            return index
+        return index if isinstance(index, Demand) and not index.is_felt else self._index()
 
     def _inherit_index(self, earlier: Keyed, changed: Iterable[Any]) -> None:
         """Share the index of an earlier copy instead of building one. `changed` has all stored keys that it lacks."""
         index = earlier._equals
-        if self._equals is not None or index is None or self._has_outlived(index):
+        if self._equals or not index or self._has_outlived(index):
             return
         for key in changed:
             if type(key) is EncodedValue:
@@ -246,9 +279,9 @@ class Keyed:
     def _note(self, key: EncodedValue) -> None:
         """Add a new element to the index. An index that is mostly removed elements is dropped, and built anew."""
         index = self._equals
-        if index is not None and self._has_outlived(index):
+        if index and self._has_outlived(index):
             self._equals = None  # type: ignore[misc] # the subclass has the slot
-        elif index is not None:
+        elif index:
             index.add(key)
 
 

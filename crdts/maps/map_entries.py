@@ -146,7 +146,7 @@ class _MapOfEntries[K = Any](_Map[K, Any], Keyed):
 
     def _share(self, other: Self, join: Join) -> None:
         """Make this empty map a copy of another one."""
-        self._entries, self._removed, self._equals = other._entries, other._removed, other._equals
+        self._entries, self._removed, self._equals = other._entries, other._removed, other._index_for_copy()
         self._owned, self._read_copies = set(), {}
         their_table = other._clock.table
         self._clock.table.has_sequences |= their_table.has_sequences

@@ -91,8 +91,6 @@ def _pictures_of(old: Any, new: Any) -> tuple[Picture, Picture]:
 
 
 def _cells_of(old: Any, new: Any) -> tuple[Cells, Cells]:
-    if isinstance(new, LWWMap) and (old._hidden() or new._hidden()):  # a change of one twin can hide or show another
-        return Cells.of(old), Cells.of(new)
     keys = {key for stores in zip(old._stores(), new._stores(), strict=True) for key in unshared_keys(*stores)}
     return Cells.of(old, keys), Cells.of(new, keys)
 

@@ -1,5 +1,7 @@
 """A step in a large value pictures only the parts that it has touched."""
 
+from decimal import Decimal
+
 import pytest
 
 from crdts import LWWMap, ORList, ORMap, ORSet, RichText, RWSet, Tree, UndoHistory
@@ -74,3 +76,21 @@ def test_an_undo_restores_formats_at_both_ends_of_a_text_with_many_runs():
     history.undo()
 
     assert text.value == before
+
+
+@pytest.mark.parametrize("size", [0, SIZE], ids=["whole pictures", "partial pictures"])
+def test_a_redo_restores_a_write_whose_undo_has_shown_its_twin(size):
+    form, other = LWWMap("ana"), LWWMap("ben")
+    form.update({f"field-{number}": "on" for number in range(size)})
+    history = UndoHistory(form)
+    with history.step():
+        form.assign(Decimal(1), "mine", timestamp=9)
+    other.assign(1, "theirs", timestamp=5)
+    form.merge(other)
+
+    history.undo()
+    assert form[1] == "theirs"
+    history.redo()
+    assert form.get(1) == "mine"
+    history.undo()
+    assert form.get(1) == "theirs"

@@ -3,4 +3,12 @@
 Start reading at `protocol.py` and `store.py`, then `memory/store.py`, the store that needs no database.
 """
 
-lazy from calliope.stores import conditions, memory, protocol, record, replica_store, searching, sqlite, store, tail  # noqa: F401 - public modules
+lazy import calliope.stores.conditions
+lazy import calliope.stores.memory
+lazy import calliope.stores.protocol
+lazy import calliope.stores.record
+lazy import calliope.stores.replica_store
+lazy import calliope.stores.searching
+lazy import calliope.stores.sqlite
+lazy import calliope.stores.store
+lazy import calliope.stores.tail  # noqa: F401 - public modules

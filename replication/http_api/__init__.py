@@ -47,7 +47,7 @@ A feed is JSON lines (an empty line shows that the node is alive), or server-sen
 `text/event-stream`. A feed that fails ends with an event of the name `failure`.
 """
 
-lazy from replication.http_api import server  # noqa: F401 - public modules
+lazy import replication.http_api.server  # noqa: F401 - public modules
 lazy from replication.http_api.server import (
     Access,
     AccessRequest,

@@ -3,7 +3,9 @@
 Start reading at `protocol.py`, which says what every transport promises.
 """
 
-lazy from replication.transports import memory, protocol, websocket  # noqa: F401 - public modules
+lazy import replication.transports.memory
+lazy import replication.transports.protocol
+lazy import replication.transports.websocket  # noqa: F401 - public modules
 lazy from replication.transports.protocol import Accept, Connection, Transport
 
 __all__ = ["Accept", "Connection", "Transport"]

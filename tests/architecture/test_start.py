@@ -93,6 +93,12 @@ def test_each_public_module_is_an_attribute_of_its_package():
     assert set(modules) - offered - named - set(PACKAGES) == set()
 
 
+def test_no_package_imports_lazily_from_itself():
+    """In a program that has imported PySide6, the first use of such a name raises `ImportCycleError`."""
+    lazy = [(name, each) for name in MODULES for each in outline_of(name).imports if each.is_lazy]
+    assert [each for name, each in lazy if each.name and each.module in (name, ".")] == []
+
+
 def test_help_needs_no_extra():
     program = (
         "import sys; sys.modules.update(dict.fromkeys(['alembic', 'opentelemetry', 'pycrdt', 'sqlalchemy']))\n"

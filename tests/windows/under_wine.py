@@ -27,7 +27,7 @@ def copy_without_lazy_imports() -> Iterator[Path]:
         copy = shutil.copytree(ROOT, Path(folder, "project"), ignore=shutil.ignore_patterns(".*", "__pycache__"))
         for file in copy.rglob("*.py"):
             # These would load every feature, also those that Windows lacks.
-            text = re.sub(r"(?m)^lazy (?=.* - public modules$)", "if False: ", file.read_text())
+            text = re.sub(r"(?m)^lazy (?=import (calliope|crdts|replication)\.)", "if False: ", file.read_text())
             file.write_text(re.sub(r"(?m)^lazy (?=from |import )", eager, text))
         yield copy
 

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -50,10 +51,24 @@ def test_the_offline_program_of_the_readme_runs_frozen(frozen, tmp_path):
     assert ("milk" in done.stdout, done.stderr) == (True, "")
 
 
-@pytest.mark.parametrize(("page", "expected"), [("domain/projections", "42)"), ("events/personal-data", "grace@")])
+@pytest.mark.parametrize(
+    ("page", "expected"),
+    [("domain/projections", "42)"), ("domain/workflows", "for parcel-4"), ("events/personal-data", "grace@")],
+)
 def test_extras_work_frozen(frozen, tmp_path, page, expected):
     (tmp_path / "more.py").write_text(programs_in(f"docs/{page}.md")[0])
     assert expected in run(tmp_path, frozen, "more.py").stdout
+
+
+def test_a_frozen_program_has_the_lazily_imported_libraries_but_no_framework(frozen, tmp_path):
+    unwanted = ["django", "gevent", "hypothesis", "pytest"]
+    assert all(map(find_spec, unwanted))
+    (tmp_path / "more.py").write_text(
+        "import dateutil.parser, openpyxl.reader.excel, psycopg, rich.progress, sqlalchemy.exc, zeroconf\n"
+        "from importlib.util import find_spec\n"
+        f"print('bundled:', list(filter(find_spec, {unwanted})))"
+    )
+    assert run(tmp_path, frozen, "more.py").stdout.splitlines()[-1] == "bundled: []"
 
 
 def test_a_frozen_hub_has_its_page_and_refuses_a_backup_that_would_lack_files(frozen, tmp_path):

@@ -86,6 +86,19 @@ async def restored(backup: MemoryStore) -> MemoryStore:
     return store
 
 
+class _HubNode(Node):
+    """The node of a space. A hub serves no connection without a guard, and this one's guard admits every message."""
+
+    _is_hub = True
+
+    async def _serve(self, connection) -> None:
+        async def admitted(message):
+            return message
+
+        connection.admitted = admitted
+        await super()._serve(connection)
+
+
 class Machine:
     """A replica, its journal, its mark and its backups. The name is its address."""
 
@@ -120,8 +133,8 @@ class Machine:
         story, self._leave, self._has_stopped = self._story, anyio.Event(), anyio.Event()
         journal = Journal(opened, keyring=self.key_store and keyring_of(self.key_store, read_only=False))
         transport = story.transport_of(self)
-        node = Node(journal, transport, replica_id=self.replica_id, peers=self.peers, settings=story.settings)
-        node._is_hub = self.is_hub
+        kind = _HubNode if self.is_hub else Node
+        node = kind(journal, transport, replica_id=self.replica_id, peers=self.peers, settings=story.settings)
         with anyio.CancelScope() as self._scope:
             try:
                 async with node as self.node:

@@ -226,7 +226,8 @@ def test_a_former_majority_deletes_nothing_by_itself_while_the_other_side_grows(
             machine.peers = (carla.name,)
             await machine.start()
         await anyio.sleep(3)
-        await keep(carla)
+        await carla.node.replicator.expire("cart", None)
+        await carla.node.wait_until_held(3)  # not "majority", which newcomers do not give to a site that is cut off
         await anyio.sleep(LONG)
         await story.assert_kept()
 

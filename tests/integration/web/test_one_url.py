@@ -84,6 +84,6 @@ async def test_the_sql_of_the_manual_runs(url):
                 if statement.startswith("CREATE"):
                     await connection.exec_driver_sql(f"DROP TABLE IF EXISTS {statement.split()[5]}")
                 for _ in range(1 + ("ON CONFLICT" in statement)):
-                    await connection.exec_driver_sql(re.sub(r":\w+", "'1'", statement))
+                    await connection.exec_driver_sql(re.sub(r":\w+|\{.*?\}", "'1'", statement))
             ran += 1
     assert ran >= 8

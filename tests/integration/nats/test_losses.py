@@ -209,6 +209,7 @@ async def test_live_readers_get_all_events_written_after_a_power_cut(running: Ow
             for reader in sources:
                 group.create_task(follow(reader))
             await until(lambda: journal.store.tail.awaited and other.store.tail.awaited)
+            await until(lambda: "b" in journal.store.tail._wakeups)  # a query that begins after the loss is refused
             running.kill()
             shutil.rmtree(running.data)
             shutil.copytree(running.data.with_name("synced"), running.data)

@@ -242,7 +242,7 @@ async def test_a_lost_registry_beside_journals_stops_the_start(site, lose):
         await items_at(hub, "acme")
     lose(hub.registry.folder.registry)
     for opened in (site.hub(), Registry.open(site.folder / "hub")):
-        with pytest.raises(SpaceError, match="Restore the registry"):
+        with pytest.raises(SpaceError, match="calliope hub salvage"):
             await opened.__aenter__()
 
 

@@ -111,7 +111,7 @@ def interruptible() -> Iterator[None]:
                 patch.setattr(owner, name, _after_point(getattr(owner, name)))
         patch.setattr(AsyncConnection, "commit", commit_after_point)
         patch.setattr(sql_view, "remove_file", remove_if_alive)
-        patch.setattr(leader_election, "this_program", lambda: _running.get().name)
+        patch.setattr(leader_election, "this_program", lambda: getattr(_running.get(), "name", "an operator"))
         patch.setattr(leader_election, "is_gone", lambda name: name not in _busy)
         patch.setattr(leader_election, "LOOK_SECONDS", 0.02)
         patch.setattr(leader_election, "RENEW_SECONDS", math.inf)

@@ -59,7 +59,7 @@ def _or_not_served() -> Iterator[None]:
 
 def _is_spare(connection: socket.socket) -> bool:
     """Return whether a new socket has one of the last descriptors. The system always gives the lowest free number."""
-    limit = os.sysconf("SC_OPEN_MAX")  # type: ignore[attr-defined, unused-ignore]
+    limit: int = os.sysconf("SC_OPEN_MAX")  # type: ignore[attr-defined, unused-ignore]
     return limit > 0 and connection.fileno() >= limit - min(SPARE_DESCRIPTORS, limit // 4)
 
 

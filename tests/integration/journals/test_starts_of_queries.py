@@ -1,4 +1,4 @@
-"""On every store: a query never skips events in silence at its start, and a view follows a changed filter."""
+"""On every store: a query never skips events in silence, and a view follows a changed filter."""
 
 from dataclasses import dataclass
 from uuid import uuid4
@@ -8,6 +8,7 @@ import pytest
 
 from calliope import EventsRemovedError, Journal, StaleBookmarkError, StreamKindError
 from calliope.domain import AtLeastOnce, DerivedStream, InMemory, JournalOffsets, Projection, ProjectionError
+from calliope.streams.reading import PAGE_RECORDS_MIN
 from tests.helpers import nats, postgres
 from tests.helpers.waiting import until
 
@@ -115,6 +116,23 @@ async def test_an_archived_stream_does_not_read_as_empty(journal, urls):
         assert await bare.event_stream("new", Sold).query().run_collect() == []
     await journal.delete_stream("archived", close=True)
     assert await archived.query().run_collect() == []
+
+
+@pytest.mark.parametrize("query", ["query", "live_query"])
+async def test_a_stream_that_is_archived_between_two_pages_does_not_seem_to_end(journal, urls, query):
+    stream = journal.event_stream("long", Sold)
+    await stream.persist([Sold(number) for number in range(PAGE_RECORDS_MIN + 50)])
+    seen = []
+
+    async def read():
+        async for event in getattr(stream, query)():
+            if not seen:
+                await journal.archive(stream_id="long", whole_streams=True)
+            seen.append(event.number)
+
+    with pytest.raises(EventsRemovedError, match="'long' was archived as a whole"), anyio.fail_after(60):
+        await read()
+    assert seen == list(range(PAGE_RECORDS_MIN))
 
 
 async def test_a_changed_filter_rebuilds_a_view_and_stops_a_mailer(journal):

@@ -121,7 +121,7 @@ async def test_cancelling_callers_during_the_commit_harms_no_other(journal, call
     expected = [None if number in cancelled else balance for number, balance in enumerate((1, 3, 7, 15))]
     assert [each and each.state.balance for each in outcomes] == expected
     with anyio.fail_after(60):
-        await journal.event_stream("a", AccountEvent).live_query(after=3).run_first()
+        await journal.event_stream("a", AccountEvent).live_query().drop(3).run_first()
     assert (await repository.execute("a", Withdraw(15))).state.balance == 0
 
 

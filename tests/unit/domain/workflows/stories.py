@@ -107,7 +107,9 @@ async def program(run: WorkflowRun, seed: int, depth: int, is_wild: bool) -> lis
 
 async def faults_of(seed, url="memory://"):
     """Return what has gone wrong in one story."""
-    _, expected = await _story(seed, "memory://", is_disturbed=False)
+    faults, expected = await _story(seed, "memory://", is_disturbed=False)
+    if faults:
+        return faults
     faults, results = await _story(seed, url, is_disturbed=True)
     return faults or [f"{key} has another result" for key in expected if results[key] != expected[key]]
 
@@ -172,13 +174,14 @@ async def _call(workflows, seed, tick, dice, is_disturbed):
 async def _check(journal, client, status):
     if status.state in ("running", "waiting", "parked"):
         return [f"{status.id} is {status.state}: {status.error}"]
-    history = await read_history(journal, f"calliope:workflow:w:{status.id}")
-    counts = Counter(
-        [each.call for each in history.outcomes] + [each.signal for each in history.outcomes if each.signal]
-    )
+    try:
+        history = await read_history(journal, f"calliope:workflow:w:{status.id}")
+    except KeyError as signal:
+        return [f"{status.id} has two outcomes for the signal {signal}"]
+    counts = Counter(each.call for each in history.outcomes)
     replay = Replay(status.id, history, client._parts.functions, Clear())
     replay.catch_up(len(history.outcomes))
     replay.close()
     if max(counts.values(), default=1) > 1:
-        return [f"{status.id} has two outcomes for one call or signal"]
+        return [f"{status.id} has two outcomes for one call"]
     return [] if replay.end and replay.end.data == history.end.data else [f"{status.id} replays to another end"]

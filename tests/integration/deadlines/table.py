@@ -221,7 +221,9 @@ async def _(trial: Trial) -> None:
     async with engine.begin() as connection:
         await outbox.create_table_async(connection)
         await outbox.add_async(connection, "people", REGISTERED)
+    async with engine.connect() as connection:
         await trial.cancelled(lambda: outbox.waiting_async(connection))
+        await connection.rollback()  # SQLAlchemy demands it if a busy machine cancels the call during its SELECT
         assert len(await outbox.waiting_async(connection)) == 1
     await engine.dispose()
 

@@ -3,8 +3,8 @@
 Start reading at `event_store_contract.py`.
 
 `EventStoreContract` checks every promise of `calliope.stores.protocol`. `ReplicaStoreContract`,
-`StoreContract`, `StoreContract` and `StoreContract` check the additional promises of
-`replica_store`, `removing`, `searching` and `conditions` there.
+`RemovingStoreContract`, `SearchingStoreContract` and `ConditionalStoreContract` check the additional
+promises of `replica_store`, `removing`, `searching` and `conditions` there.
 With `ManualClock`, a test of an hour takes no time.
 """
 

@@ -23,8 +23,8 @@ async def forget_in_space(folder: str | os.PathLike[str], space: str, people: Se
     """Do what `Journal.forget` does, in a space of the hub in a folder. Return how many people had personal data.
 
     Raises:
-        SpaceError: the space is unknown or paused, or the hub has no journal or no keys for it.
-        TimeoutError: the running hub does not open the restored space.
+        SpaceError: the space is unknown or paused, or the hub has lost its journal or its keys.
+        TimeoutError: the running hub does not open the new or restored space.
     """
     paths = Folder(checked_path("folder", folder))
     # Unlike `has_keys`, `exists` raises if this user may not read the folder.
@@ -43,9 +43,12 @@ async def forget_in_space(folder: str | os.PathLike[str], space: str, people: Se
 
 
 async def _forget_beside_hub(registry: Registry, space: str, people: Sequence[str]) -> int:
+    if not (row := await _checked_row(registry, space)).stamp:
+        await _make_due(registry, row)
     with anyio.move_on_after(CONFIRMING_SECONDS) as waiting:
-        while (row := await _checked_row(registry, space)).stamp == PLACED:  # noqa: ASYNC110 - another process opens it
+        while row.stamp in ("", PLACED):  # another process opens it
             await anyio.sleep(0.02)
+            row = await _checked_row(registry, space)
     if waiting.cancelled_caught:
         raise TimeoutError(f"no person was forgotten: the hub has not opened the space {space!r}; see its log")
     async with Journal.open(registry.folder.journal(row.id), keys=registry.folder.keys(row.id)) as journal:
@@ -66,7 +69,8 @@ async def _checked_row(registry: Registry, space: str) -> SpaceRow:
     row = await registry.tables.transaction(lambda connection: row_of(connection, space))
     if row.pause:
         raise SpaceError(f"no person was forgotten: the space {space!r} {PAUSES[row.pause]}")
-    for file in (registry.folder.journal(row.id), registry.folder.keys(row.id)):
+    # A space that has never opened has no files yet. Its devices can still have data, if it replaces a lost space.
+    for file in (registry.folder.journal(row.id), registry.folder.keys(row.id)) if row.stamp else ():
         if not await run_in_thread(exists, file):  # opening would create an empty one, and hide its loss
             raise SpaceError(f"no person was forgotten: the space {space!r} has no file {file}")
     return row

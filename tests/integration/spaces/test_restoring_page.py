@@ -10,7 +10,7 @@ import pytest
 
 from calliope import StorageError
 from replication.spaces import SpaceError, SpaceUnavailableError
-from tests.integration.spaces.customers import addresses, visits, write
+from tests.integration.spaces.customers import Visit, addresses, visits, write
 from tests.integration.spaces.hubs import PATIENCE, items_at
 from tests.integration.spaces.page_operator import PAGE, Operator, commands_in, section
 
@@ -34,9 +34,13 @@ async def check_acme(operator: Operator, expected: set[str]) -> None:
     assert await operator.visit("acme", "till-1", "new") == expected
     assert re.search(r"till-2.*revoked", await operator.run("calliope hub list acme"))
     async with operator.device("acme", "till-1") as till:
-        with anyio.fail_after(PATIENCE):
-            while [each.address async for each in visits(till).query()] != [None]:  # noqa: ASYNC110 - nothing signals it
-                await anyio.sleep(0.01)
+        await check_erased(till)
+
+
+async def check_erased(till) -> None:
+    with anyio.fail_after(PATIENCE):
+        while [each.address async for each in visits(till).query()] != [None]:  # noqa: ASYNC110 - nothing signals it
+            await anyio.sleep(0.01)
 
 
 async def check_keys(operator: Operator) -> None:
@@ -89,6 +93,21 @@ async def test_a_hub_whose_disk_is_lost_gets_everything_back_that_its_devices_ha
         assert await operator.visit("zeta", "till-3", "new") == {"later", "new"}
     await check_keys(operator)
     assert "different events" not in caplog.text
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["stopped", "running"])
+async def test_an_erasure_is_repeated_in_a_space_that_the_backup_lacks(operator, is_running):
+    await operator.prepare()
+    async with operator.hub(), operator.device("zeta", "till-3") as till:
+        await visits(till).persist(Visit("9", "High Street"))
+        await till.sync(PATIENCE)
+    shutil.rmtree(operator.folder / "hub")
+    for command in commands_in(section(WHOLE_HUB))[:3]:
+        await operator.run(command)
+    async with operator.hub() if is_running else nullcontext():
+        await operator.run("calliope hub forget zeta 9")
+    async with operator.hub(), operator.device("zeta", "till-3") as till:
+        await check_erased(till)
 
 
 async def test_a_hub_whose_disk_image_was_put_back_replicates_again(operator, caplog):

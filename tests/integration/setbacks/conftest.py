@@ -15,7 +15,10 @@ from tests.helpers.folders import folder_in_memory
 
 @dataclass
 class Servers:
-    """A server, and a spare one that holds its copy. Events in the spare seem to come from a faster process."""
+    """A server, and a spare one that holds its copy. Events in the spare seem to come from a faster process.
+
+    Write them after the events that will be lost. Otherwise the clock of NATS seems to go back, and readers may repeat.
+    """
 
     main: nats.OwnServer | postgres.OwnServer
     spare: nats.OwnServer | postgres.OwnServer

@@ -22,9 +22,9 @@ async def test_a_query_fails_only_if_it_has_yielded_a_lost_event(servers, new):
     async with servers.open() as journal:
         await buy(journal, "tea")
         await servers.back_up()
+        await buy(journal, "lost", "gone")
         async with servers.open_copy() as copy:
             await buy(copy, *new)
-        await buy(journal, "lost", "gone")
         async with (
             aclosing(journal.live_records("0").open()) as live,
             aclosing(journal.records("0").open()) as stored,

@@ -22,9 +22,9 @@ async def test_an_open_feed_fails_only_if_its_client_has_seen_a_lost_event(serve
     async with servers.open() as journal:
         await buy(journal, "tea")
         await servers.back_up()
+        await buy(journal, "lost")
         async with servers.open_copy() as copy:
             await buy(copy, *new)
-        await buy(journal, "lost")
         kept = journal.event_stream("order-tea", Bought)
         async with (
             aclosing(feed(request(), journal.live_records).body_iterator) as of_journal,

@@ -85,7 +85,7 @@ async def test_a_query_of_a_stream_that_is_archived_as_a_whole_raises_or_warns(
     journal.store.tail.reset(await journal.head())
     assert await journal.event_stream("unused", UntypedEvent).records().run_collect() == []
     assert not caplog.text
-    if is_archived and query == "new":
+    if is_archived and query != "live":  # the live one continues with a new stream of that id
         with pytest.raises(EventsRemovedError, match="archived as a whole"):
             await records.pull(1)
     else:

@@ -53,14 +53,14 @@ async def test_equal_templates_are_sent_as_one_statement_with_copies_of_their_va
 
     def note(record, rows):
         number, changing = record.data.n, bytearray(b"a")
-        rows.write(t"INSERT INTO note VALUES ({number}, length({changing}))")
-        rows.write(t"INSERT INTO note VALUES ({-number}, length({b'bb'}))")
+        rows.write(t"INSERT INTO note VALUES ({number}, {changing})")
+        rows.write(t"INSERT INTO note VALUES ({-number}, {b'bb'})")
         changing.extend(b"later")
         queued[:] = [len(values) for _, values in rows._queue]
 
-    async with handled(place, note) as view:
+    async with handled(place, note, "CREATE TABLE note (number INTEGER, content BYTEA)") as view:
         assert queued == [6]
-        assert await view.fetch("SELECT DISTINCT text FROM note ORDER BY 1") == [("1",), ("2",)]
+        assert await view.fetch("SELECT DISTINCT length(content) FROM note ORDER BY 1") == [(1,), (2,)]
 
 
 async def test_quotes_and_comments_keep_their_colons_and_percent_signs(place):

@@ -43,6 +43,7 @@ async def serve_customers(node: Node, shop: Shop, hub: str) -> None:
 async def run_office(port: int, environment: dict[str, str]) -> int:
     """Run the web server until it ends or this program gets a signal, and return its exit code."""
     command = [sys.executable, "-m", "uvicorn", "examples.point_of_sale.office:app", "--workers=2", f"--port={port}"]
+    command.append("--timeout-worker-healthcheck=60")  # on a busy machine, uvicorn would kill each worker as it starts
     start = partial(anyio.open_process, stdout=None, stderr=None, env=os.environ | environment)
     with anyio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         async with await start([*command, "--no-access-log"]) as server, anyio.create_task_group() as tasks:

@@ -51,6 +51,7 @@ class Step(NamedTuple):
 _IMPORT = "from replication import RequestId\n"
 _RECORDS, _ON_THE_SERVER = "docs/replicas/records.md", "docs/programs/records-on-the-server.md"
 _SHARED_NODE, _TILL = "docs/programs/shared-node.md", "examples/point_of_sale/shop.py"
+_DEVICES = "tests/unit/replication/records/devices.py"
 
 STEPS: dict[str, Step] = {
     "the request id of a transaction": Step(
@@ -75,6 +76,8 @@ STEPS: dict[str, Step] = {
             ),
             (_TILL, "import Node\n", "import Node, RequestId\n"),
             (_TILL, "(request_id=request_id)", "(request_id=RequestId(request_id, content=product_id.encode()))"),
+            (_DEVICES, "from replication.records import ", _IMPORT + "from replication.records import "),
+            (_DEVICES, "(request_id=site)", '(request_id=RequestId(site, content=b""))'),
         ],
     ),
 }

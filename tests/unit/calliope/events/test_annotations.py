@@ -63,6 +63,8 @@ async def test_types_and_marks_have_their_effect(load, tmp_path, head, way, futu
 @pytest.mark.parametrize("hint", ["Decimal", "Money", "list[Decimal]", "Annotated[str, Personal('person')]"])
 @pytest.mark.parametrize("head", ["dataclass", "attrs", "msgspec"])
 async def test_a_name_for_type_checkers_is_refused_with_its_class_and_the_remedy(load, tmp_path, head, hint):
+    if head == "attrs":
+        pytest.importorskip("attrs", minversion="25.4")  # an older one cannot define such a class
     paid = load("for type checkers", f"type Money = Decimal\n{HEADS[head]} person: str; total: {hint}").Paid
     refusal = r"Paid.*outside of TYPE_CHECKING"
     async with opened(tmp_path) as journal:

@@ -221,6 +221,7 @@ async def test_a_person_needs_keys(memory_journal):
         await shop_on(memory_journal).start("1", single, "insulin", person="ada")
 
 
+@pytest.mark.filterwarnings("ignore:.*utcfromtimestamp:DeprecationWarning:opentelemetry")  # `to_json` of an old SDK
 async def test_steps_belong_to_the_trace_of_their_start_and_show_no_personal_data(tmp_path, monkeypatch):
     async def fail(secret: str) -> None:
         raise KeyError(secret)

@@ -10,8 +10,9 @@ from calliope.domain import AtLeastOnce, InMemory, JournalOffsets, Projection
 from calliope.domain.projections import reports
 from calliope.domain.projections.rebuilds.requests import RebuildRequests
 from calliope.domain.sql_view import SqlView
-from calliope.inspection.followers import followers_of
+from calliope.inspection.followers import followers_of, request_rebuild
 from replication.commands import lag
+from tests.helpers.waiting import until
 from tests.integration.commands.invitations import calliope
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
@@ -122,6 +123,28 @@ async def test_an_unknown_projection_is_refused(journal):
     result = await command("rebuild", "sale")
     assert result.stderr == "calliope: there is no projection 'sale'; this journal has 'sales: all'\n"
     assert await journal.streams("calliope:").run_collect() == []
+
+
+@pytest.mark.parametrize("partitions", [1, 2])
+async def test_a_running_projection_takes_a_request_before_its_first_report(view, partitions):
+    async def has_workers():
+        return any(each.workers for each in await followers_of(empty))
+
+    async def has_answered():
+        return not (await followers_of(empty))[0].is_rebuild_requested
+
+    async with Journal.open("memory://") as empty:
+        target = view if partitions == 1 else AtLeastOnce([], JournalOffsets(empty))
+        projection = Projection("sales", empty, target, partitions=partitions)
+        projection.on(Sold)(lambda record, target: None)
+        async with projection.running():
+            await until(has_workers)
+            with pytest.raises(LookupError, match=r"this journal has 'sales'$"):
+                await request_rebuild(empty, "sale")
+            assert await request_rebuild(empty, "sales") == 1
+            await until(has_answered)
+            (listed,) = await followers_of(empty)
+    assert (listed.rebuild_error, bool(listed.rebuild_refusal)) == ("", partitions > 1)
 
 
 async def test_a_projection_of_a_read_only_journal_runs_without_reports(journal, view, tmp_path):

@@ -149,7 +149,9 @@ class Schedule:
             simulation.run_for(interval)
             if self._is_over() and not self._differences():
                 simulation.run_for(interval * QUIET_ROUNDS)
-                break
+                # The report of a fork ends late if a restore has removed one branch. Only then do replicas catch up.
+                if not (simulation.checks.forked_logs and self._differences()):
+                    break
         repetition = simulation.repetitions()
         if repetition:
             simulation.checks.fail("exactly once", repetition)

@@ -95,7 +95,7 @@ class CrowdStory(Story):
     async def impatiently(self, call, machine: Machine) -> None:
         timeout, patience = self.random.choice([0.005, 0.3, 3, 20]), self.random.choice([0.002, 0.2, inf, inf])
         began = anyio.current_time()
-        with anyio.move_on_after(patience) as scope:
+        with anyio.move_on_after(min(patience, timeout + 2 * LATENESS_SECONDS_MAX)) as scope:  # or a kept one stays
             try:
                 await call(machine, timeout)
             except QuorumTimeoutError as error:

@@ -104,6 +104,10 @@ def test_copied_marks_end_in_equal_replicas_or_in_a_reported_fork_that_a_repair_
     assert outcomes == {True, False}
 
 
+def test_replicas_get_time_to_catch_up_after_a_restore_has_ended_their_fork():
+    run_all([154], draw_forks)
+
+
 def test_no_promise_is_broken_while_keys_are_deleted_and_garbage_is_collected_at_every_opportunity():
     seeds = range(0, 12, 3)
     assert all(draw_tidying(seed).collects_eagerly for seed in seeds)

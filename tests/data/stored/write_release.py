@@ -27,7 +27,6 @@ WRITERS = {
     "write_backlog": ["backlog-1.json"],
     "write_backup": ["backup-1.tar.gz"],
     "write_bookmarks": ["bookmarks-1.db.gz"],
-    "write_differences": ["differences-1.json"],
     "write_documents 1": ["documents-1.db.gz", "node-documents-1.db.gz"],
     "write_fact_parts": ["fact-parts-1/nats.tar.gz"],
     "write_files": ["files-1.tar.gz"],
@@ -42,6 +41,7 @@ WRITERS = {
     "write_trees": ["trees-1.json"],
     "write_typed_values": ["typed-values-1.json"],
     "write_views views-2": ["views-2.tar.gz"],
+    "write_workflows": ["workflows-1.tar.gz"],
 }
 
 MESSAGES = """

@@ -160,7 +160,7 @@ class NodeCommands:
         last = max([each.position async for each in self._node.journal.records(types=Reserved, event_type=Reserved)])
         load_checkpoint = sys.modules["calliope.domain.reacting.following"].load_checkpoint  # not in early releases
 
-        async def is_saved() -> bool:  # 0.14.0 can save an outdated checkpoint if it stops as an event is finished
+        async def is_saved() -> bool:
             saved = await load_checkpoint(self._node.journal, "calliope:receptor:texts")
             return saved is not None and saved.position >= last and not saved.open_ids
 

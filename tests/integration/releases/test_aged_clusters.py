@@ -18,9 +18,6 @@ pytestmark = pytest.mark.soak
 PODS = [f"pod-{number:02}" for number in range(2 * DEPARTED_MIN + 2)]
 """Enough for two rows of former members, of which one implies the other."""
 
-OLD_WARNING = ".*this journal holds .* logs, and replication stops"
-"""Release 0.14.0 logs this from 2,048 logs on."""
-
 
 def old_journal(folder: Path) -> str:
     """Return a journal with enough ended logs for differences and large vectors. As many real pods take too long."""
@@ -93,7 +90,6 @@ def test_a_hub_of_either_release_serves_an_aged_space(releases, old, new, site, 
 
 
 def test_an_old_node_gets_only_the_changes_of_thousands_of_logs(old, new, site, ledger, tmp_path):
-    site.expected_warnings.append(OLD_WARNING)
     paths = [tmp_path / f"{name}-aged.db" for name in "abc"]
     asyncio.run(ended_logs.age(ended_logs.ended(3_000), *paths))
     berlin = site.node("berlin", url=str(paths[0])).start(new)
@@ -112,7 +108,6 @@ def test_an_old_node_gets_only_the_changes_of_thousands_of_logs(old, new, site, 
 
 
 def test_a_hub_with_thousands_of_logs_changes_its_release_beside_devices_of_both(old, new, site, ledger, tmp_path):
-    site.expected_warnings.append(OLD_WARNING)
     asyncio.run(ended_logs.age(ended_logs.ended(3_000), tmp_path / "aged.db"))
     hub = site.hub().start(old)
     hub.do("add_space")

@@ -48,39 +48,7 @@ class Step(NamedTuple):
     edits: list[tuple[str, str, str]]
 
 
-_IMPORT = "from replication import RequestId\n"
-_RECORDS, _ON_THE_SERVER = "docs/replicas/records.md", "docs/programs/records-on-the-server.md"
-_SHARED_NODE, _TILL = "docs/programs/shared-node.md", "examples/point_of_sale/shop.py"
-_DEVICES = "tests/unit/replication/records/devices.py"
-
-STEPS: dict[str, Step] = {
-    "the request id of a transaction": Step(
-        "tests/architecture/test_readme.py::test_every_example_of_the_docs_runs_as_written[records.md-2]",
-        r"needs a content",
-        [
-            (_RECORDS, "from uuid import uuid4\n", "from uuid import uuid4\n" + _IMPORT),
-            (_RECORDS, "(request_id=sale_id)", '(request_id=RequestId(sale_id, content=b"valve"))'),
-            (_ON_THE_SERVER, "from uuid import uuid4\n", "from uuid import uuid4\n" + _IMPORT),
-            (_ON_THE_SERVER, "(request_id=str(uuid4()))", '(request_id=RequestId(str(uuid4()), content=b""))'),
-            (_ON_THE_SERVER, "import SharedNode\n", "import SharedNode\n" + _IMPORT),
-            (
-                _ON_THE_SERVER,
-                "(request_id=str(request_id))",
-                "(request_id=RequestId(str(request_id), content=request.POST.urlencode().encode()))",
-            ),
-            (_SHARED_NODE, "from dataclasses import dataclass\n", "from dataclasses import dataclass\n" + _IMPORT),
-            (
-                _SHARED_NODE,
-                "(request_id=request_id)",
-                "(request_id=RequestId(request_id, content=repr(sale).encode()))",
-            ),
-            (_TILL, "import Node\n", "import Node, RequestId\n"),
-            (_TILL, "(request_id=request_id)", "(request_id=RequestId(request_id, content=product_id.encode()))"),
-            (_DEVICES, "from replication.records import ", _IMPORT + "from replication.records import "),
-            (_DEVICES, "(request_id=site)", '(request_id=RequestId(site, content=b""))'),
-        ],
-    ),
-}
+STEPS: dict[str, Step] = {}
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from replication import QuorumTimeoutError, Replicator
 from replication.asgi import caller
 from replication.asgi.channel import connected
 from replication.asgi.connecting import CutOffError, NotServedError
-from replication.asgi.lines import LINKS, keeping_link
+from replication.asgi.lines import keeping_link
 from tests.helpers.waiting import until
 from tests.integration.web.shared_workers import folder as folder
 from tests.integration.web.shared_workers import shared as shared
@@ -129,7 +129,7 @@ async def test_an_unread_feed_holds_up_no_call_and_then_yields_the_newest_value(
 async def test_a_broken_link_is_not_handed_out_again():
     with TemporaryDirectory() as sockets, socket.socket(socket.AF_UNIX) as listener:
         path = Path(sockets, "keys")
-        listener.bind(str(path.with_name(LINKS)))
+        listener.bind(str(path))
         listener.listen()
         async with keeping_link(path), aclosing(await connected(path)) as channel:
             listener.accept()[0].close()

@@ -139,7 +139,7 @@ async def test_one_worker_serves_again_after_the_temporary_folder_was_cleaned(cl
         assert (first.log + second.log).count("was removed") == 2
 
 
-@pytest.mark.parametrize("name", ["keys", "links", "socket"])
+@pytest.mark.parametrize("name", ["links", "socket"])
 async def test_a_node_serves_keys_after_one_of_its_sockets_was_removed(tmp_path, name):
     shared = SharedNode(tmp_path / "shop.db", replica_id="web")
     async with shared.running():

@@ -56,7 +56,7 @@ async def test_each_replica_refuses_a_correction_and_counts_a_repetition_once(tm
 
 
 async def without_content(device):
-    """Make an attempt as a worker of 0.14.0 does, and return whether it is a repetition."""
+    """Store a receipt as 0.14.0 did, and return whether the attempt is a repetition."""
     async with aclosing(device.records._backend.session()) as session:
         attempt = await session.take_turn(TRANSACTIONS, 10, RequestId("form", content=b""))
         if not attempt.is_repeated:
@@ -68,11 +68,6 @@ async def test_a_receipt_without_content_matches_any_content(ward):
     assert not await without_content(ward)
     await save(ward, 100, b"100")
     assert await doses(ward) == []
-
-
-async def test_a_request_without_content_matches_any_receipt(ward):
-    await save(ward, 100, b"100")
-    assert await without_content(ward)
 
 
 async def test_the_request_id_of_a_key_gets_no_such_tolerance(ward):
@@ -87,13 +82,5 @@ async def test_the_stored_sample_recognises_its_form(sample):
     register = LWWMap("anna")
     for digest, receipt in json.loads(sample.read_text()).items():
         register.assign(bytes.fromhex(digest), receipt)
-    assert request_of(forms=926230725).find(register) == request_of(content=b"100").find(register) == "anna"
-    with pytest.raises(RequestIdError, match="other values in `replace`"):
-        request_of(forms=1).find(register)
-
-
-def request_of(*, content=None, forms=None):
     requests = Requests("anna", lambda: 0, LOOP_CLOCK, None)
-    request = Request(requests, "calliope:record:", RequestId("form", content=content), "ORMap")
-    request.forms = forms
-    return request
+    assert Request(requests, "calliope:record:", RequestId("form", content=b"100"), "ORMap").find(register) == "anna"

@@ -47,6 +47,8 @@ class Parked:
         is_rebuild: whether a rebuild of a projection failed at the event, which the current view may include.
         process_id: the process that should receive the event; empty if there is none, or it is unknown.
         receiver: the aggregate whose later commands a receptor holds behind this command; empty if it holds none.
+        ending: of a workflow, "skip" or "cancel" if that was requested and no worker has carried it out; else empty.
+        first_position: of a workflow, where it was parked for the first time; else 0.
     """
 
     position: int
@@ -61,6 +63,8 @@ class Parked:
     is_rebuild: bool = field(default=False, repr=False, compare=False)
     process_id: str = field(default="", repr=False, compare=False)
     receiver: str = field(default="", repr=False, compare=False)
+    ending: str = field(default="", repr=False, compare=False)
+    first_position: int = field(default=0, repr=False, compare=False)
 
 
 def in_words(error: BaseException) -> str:

@@ -1,4 +1,4 @@
-"""Workers of this release and of the last one share a node: t-strings, request ids, and the note of a class's fields."""
+"""Workers of two releases share a node: t-strings, request ids, and the note of a class's fields."""
 
 import asyncio
 import os

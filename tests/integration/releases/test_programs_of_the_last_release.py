@@ -18,8 +18,8 @@ from tests.integration.releases.driver import LAST_RELEASE, PACKAGES, THIS_RELEA
 pytestmark = pytest.mark.soak
 
 EXAMPLES = (
-    *("auction", "bank", "catalogue", "chat", "django_shop", "field_service", "forgotten", "inspections", "library"),
-    *("offline_cart", "point_of_sale", "shop", "shop_http", "shop_orders", "task_board", "visits"),
+    *("agent", "auction", "bank", "catalogue", "chat", "django_shop", "field_service", "forgotten", "inspections"),
+    *("library", "offline_cart", "point_of_sale", "shop", "shop_http", "shop_orders", "task_board", "visits"),
 )
 IN_CI = ["tests/architecture/test_readme.py", "tests/architecture/test_tutorials.py"]
 BEFORE_A_RELEASE = [

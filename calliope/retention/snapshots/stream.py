@@ -2,6 +2,7 @@
 
 import warnings
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from functools import reduce
 from hashlib import sha256
 
@@ -33,7 +34,14 @@ def snapshots_id(stream_id: str) -> str:
 
 
 async def newest_snapshots(store: EventStore, stream_id: str, limit: int) -> AsyncGenerator[SharedSnapshot]:
-    """Yield the readable ones among the last snapshots in a journal, the last one first.
+    """Yield what `timed_snapshots` does, without the times."""
+    async with aclosing(timed_snapshots(store, stream_id, limit)) as snapshots:
+        async for snapshot, _ in snapshots:
+            yield snapshot
+
+
+async def timed_snapshots(store: EventStore, stream_id: str, limit: int) -> AsyncGenerator[tuple[SharedSnapshot, int]]:
+    """Yield the readable ones among the last snapshots in a journal with their timestamps, the last one first.
 
     Warns:
         UnreadableSnapshotWarning: for each damaged one.
@@ -44,14 +52,15 @@ async def newest_snapshots(store: EventStore, stream_id: str, limit: int) -> Asy
     for after in reversed(range(summary.sequence_number)[-limit:]):
         try:
             page = await store.read_stream(summary.stream_id, after=after, limit=1, kind="replicated")
-            found = [_CODEC.decode(record) for record in page.records if record.type == _TYPE]  # else a newer format
+            known = [record for record in page.records if record.type == _TYPE]  # the others have a newer format
+            found = [(_CODEC.decode(record), record.timestamp) for record in known]
         except EventsRemovedError:
             return
         except (CorruptRecordError, EventError) as error:
             warn_of(stream_id, error)
             continue
-        for snapshot in found:
-            yield snapshot
+        for each in found:
+            yield each
 
 
 async def covered_by_kept(store: EventStore, stream: StreamSummary, *, even_abandoned: bool) -> VersionVector | None:

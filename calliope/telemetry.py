@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
+from calliope.runtime.extras import MissingExtraError
 from calliope.runtime.tracing import Recording
 
 try:
@@ -17,7 +18,7 @@ try:
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 except ModuleNotFoundError as error:
     message = "calliope.telemetry needs OpenTelemetry; install it with: pip install 'calliope-streams[tracing]'"
-    raise ModuleNotFoundError(message, name=error.name) from error
+    raise MissingExtraError(message, name=error.name) from error
 
 __all__ = ["trace_calls"]
 

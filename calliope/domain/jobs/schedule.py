@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from calliope.domain.jobs.clock_changes import next_shown
+from calliope.runtime.extras import MissingExtraError
 from calliope.runtime.instants import microseconds_of
 
 try:
@@ -137,7 +138,7 @@ class Cron(msgspec.Struct, frozen=True, tag="cron", metaclass=_CheckedOnCall):
 
     def _wall_times(self, after: datetime) -> Iterator[datetime]:
         if CronSim is None:
-            raise ModuleNotFoundError("cron expressions need cronsim: pip install 'calliope-streams[jobs]'")
+            raise MissingExtraError("cron expressions need cronsim: pip install 'calliope-streams[jobs]'")
         try:
             times: Iterator[datetime] = CronSim(self.expression, after)
         except CronSimError as error:

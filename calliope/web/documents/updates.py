@@ -12,6 +12,7 @@ from functools import wraps
 from itertools import pairwise
 from typing import Any
 
+from calliope.runtime.extras import MissingExtraError
 from calliope.runtime.threads import run_in_thread
 from calliope.web.documents.encoding import Reader, block, clocks_in, encoded_vector, number
 from calliope.web.documents.errors import DamagedError
@@ -23,7 +24,7 @@ try:
     from pycrdt import Doc, get_update, merge_updates
 except ModuleNotFoundError as error:
     message = "documents need pycrdt; install it with: pip install 'calliope-streams[documents]'"
-    raise ModuleNotFoundError(message, name=error.name) from error
+    raise MissingExtraError(message, name=error.name) from error
 
 
 EMPTY = b"\0\0"

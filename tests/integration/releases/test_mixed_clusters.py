@@ -23,6 +23,7 @@ def see(states: dict[str, str], *replicas: Replica) -> None:
 
 def test_three_nodes_share_quorums_deletions_erasures_and_offline_writes(releases, site, ledger):
     one, other = releases
+    site.server_of = None  # a fork has its modules already, so only a real start shows a fault of a lazy import
     berlin = site.node("berlin").start(one)
     lisbon = site.node("lisbon", peers=[berlin]).start(other)
     oslo = site.node("oslo", peers=[lisbon]).start(one)  # Lisbon is in the middle

@@ -64,7 +64,9 @@ async def confirmed_seats_are_sold_once(app, calls) -> None:
     for hall, seat in confirmed:
         assert seat in (await everything.load(hall)).state, "a confirmed sale is lost"
     sales = Counter([(each.stream_id, each.data.seat) async for each in node.journal.records(event_type=Sold)])
-    assert max(sales.values(), default=1) == 1, "a seat is stored twice"
+    # A home can lose a sale that no other site has confirmed, and sell the seat again. A backup can bring it back.
+    unconfirmed = Counter((call.node, call.arguments["seat"]) for call in calls if not call.result)
+    assert not sales - unconfirmed - Counter(confirmed), "a seat is stored more often than it was sold"
 
 
 def check(**options) -> None:
@@ -83,6 +85,11 @@ def check(**options) -> None:
 
 def test_no_confirmed_seat_is_lost_or_sold_again():
     check()
+
+
+@pytest.mark.release_check
+def test_an_unconfirmed_sale_may_return_from_a_backup():
+    check(seed=677755)
 
 
 def test_a_home_that_does_not_wait_to_catch_up_is_found(monkeypatch):

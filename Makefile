@@ -11,6 +11,8 @@ export FULL
 VARIANTS ?= $(if $(ARGS),all,$(if $(filter test,$@),selected,all))
 # With a PART, only some of the heavy tests run; see tests/helpers/rotation.py. Only CI uses it.
 PART ?=
+# The release check names a folder in which passed test files are noted; see tests/helpers/passed.py.
+PASSED ?=
 # Tests start hundreds of processes. Always cache bytecode: without it, each start takes twice as long.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -56,7 +58,7 @@ LOWEST_OUTAGES := $(addprefix tests/integration/, \
 	postgres/test_store.py::test_a_server_that_hangs_is_an_error_within_the_documented_time_and_is_used_again_afterwards \
 	reaching/test_hanging_primary.py::test_all_parts_go_on_while_the_old_primary_still_hangs)
 
-RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS) $(if $(PART),--part=$(PART))
+RUN_TESTS = -m pytest -n $(WORKERS) --variants=$(VARIANTS) $(if $(PART),--part=$(PART)) $(if $(PASSED),--passed=$(PASSED))
 PYTEST = $(BIN)/python $(RUN_TESTS)
 
 COMPILE = printf 'hatchling>=1.27\neditables\nuv>=0.14\n' | $(BIN)/uv pip compile pyproject.toml - --universal --python-version 3.15 \

@@ -67,7 +67,10 @@ def archive(named: str | None, journal: str | None, to: str, older_than: str | N
 @click.option("--close", is_flag=True, help="Let no aggregate begin again with this id.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def delete_stream(names: tuple[str, ...], journal: str | None, archive: str | None, *, close: bool, yes: bool) -> None:
-    """Delete STREAM and its snapshots permanently; with --archive, its archived events too."""
+    """Delete STREAM and its snapshots permanently; with --archive, its archived events too.
+
+    The stream must be plain. A replicated one is deleted by a program, through a running node that allows deletions.
+    """
     url, stream_id = chosen_with("stream", names, journal)
     opened = existing(url, archive=archive)
     if not yes:

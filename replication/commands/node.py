@@ -49,6 +49,24 @@ compression_option = click.option(
 )
 
 
+def deletion_options[F: Callable[..., Any]](command: F) -> F:
+    """Add the options for `Settings.allow_deletions` and `Settings.keep_deleted_seconds`."""
+    allowing = click.option(
+        "--allow-deletions",
+        is_flag=True,
+        help="Carry out the members' deletions of replicated events. The first one ends rollbacks.",
+    )
+    keeping = click.option(
+        "--keep-deleted",
+        type=click.IntRange(1, SECONDS_MAX),
+        default=int(Settings().keep_deleted_seconds),
+        show_default=True,
+        metavar="SECONDS",
+        help="How long deleted events stay in the log for a member that is away.",
+    )
+    return allowing(keeping(command))
+
+
 @click.command("node")
 @click.option(
     "--data",
@@ -135,6 +153,7 @@ compression_option = click.option(
     metavar="SECONDS",
     help="Remove a member that is silent for this long while a majority is heard.  [default: never]",
 )
+@deletion_options
 @compression_option
 @changes_option
 @click.option("--log-level", type=click.Choice(LOG_LEVELS), default="info", show_default=True, help="What to log.")
@@ -174,6 +193,8 @@ def run_node(
     http_access: str | None = None,
     no_http_token: bool = False,
     no_compression: bool = False,
+    allow_deletions: bool = False,
+    keep_deleted: float = Settings().keep_deleted_seconds,
 ) -> None:
     """Run a replica as a service, until SIGTERM or Ctrl-C.
 
@@ -223,7 +244,12 @@ def run_node(
             tls_server=credentials.tls.server,
             tls_client=credentials.tls.client,
             proxy=False if proxy == "none" else proxy,
-            settings=Settings(remove_silent_after_seconds=remove_silent_after, compress=not no_compression),
+            settings=Settings(
+                remove_silent_after_seconds=remove_silent_after,
+                compress=not no_compression,
+                allow_deletions=allow_deletions,
+                keep_deleted_seconds=keep_deleted,
+            ),
             mark_file=mark_file,
             keys=keys,
             archive=archive,

@@ -44,6 +44,15 @@ def count_votes(differences: Iterable[float]) -> Votes:
     return Votes(with_us=1 + agreements.count(True), against_us=agreements.count(False))
 
 
+def may_judge_ages(votes: Votes, member_count: int) -> bool:
+    """Return whether a rule may delete replicated events by this clock.
+
+    It needs a witness, and most of the known clocks. It needs no majority of the members, because most devices of a hub
+    are switched off.
+    """
+    return member_count == 1 or (votes.with_us >= 2 and votes.with_us > votes.against_us)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClockEvidence:
     """What this replica knows about one expiry time. All times are seconds since 1970 UTC.

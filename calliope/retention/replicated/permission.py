@@ -9,13 +9,16 @@ from calliope.retention.stream_ends import PAGE_RECORDS, records_left
 from calliope.stores.record import Selection
 from calliope.stores.store import Store
 
-NEVER_DELETED = "only plain streams can be deleted, or archived as a whole: other replicas may need its events"
+STAYS = (
+    "it cannot be archived as a whole. To delete from it on all replicas, pass replicated=True at a node with"
+    " Settings(allow_deletions=True)"
+)
 
 
 def obstacle(store: Store, mover: LogMover | None, target: Archive | None, *, whole_streams: bool) -> str:
     """Return why a call must leave all replicated streams alone; empty if it may archive them."""
     if target is None or whole_streams:
-        return NEVER_DELETED
+        return STAYS
     if not store.can_archive_replicated:
         return f"{type(store).__name__} cannot archive replicated streams"
     if mover is None or mover.log.archive_id != target.id:

@@ -179,3 +179,12 @@ async def test_a_page_sees_and_marks_what_the_listener_has_not_read(
 async def test_a_resting_listener_closes_at_once(store):
     await store.aclose()
     await until(lambda: not store._listener._thread.is_alive())
+
+
+async def test_frequent_commits_of_its_own_process_stop_the_listener_too(rests, other, proxy):
+    async with aclosing(await PostgresStore.open(proxy.url)) as store:
+        await until(lambda: "look" in trips(proxy))
+        await store.append(append_of("a"))
+        await until(lambda: store._listener._is_resting)
+        await stop_listening(store, store, rests, proxy)
+        await follow(store, other)

@@ -6,6 +6,7 @@ from datetime import datetime
 
 import anyio
 
+from calliope.domain.workflows.storage.reading import ALL_PREFIX
 from calliope.journal import Journal
 from calliope.limits import RESERVED
 from calliope.runtime.instants import datetime_of
@@ -48,7 +49,8 @@ class Activity:
 async def activity_of(journal: Journal, *, hides_own: bool = False) -> Activity:
     """Count the events of the last hour, or of the shorter period that has the newest `EVENTS_MAX` events.
 
-    `hides_own` leaves out the streams that Calliope writes for itself.
+    `hides_own` leaves out the streams that Calliope writes for itself, except those of workflows: a program may store
+    nothing else.
 
     Raises:
         CorruptRecordError: one of these events is damaged.
@@ -65,7 +67,7 @@ async def activity_of(journal: Journal, *, hides_own: bool = False) -> Activity:
         records, end = await page_backwards(journal.store, Selection(), until=end, limit=_PAGE_RECORDS)
         for record in records:
             reached = record.timestamp
-            if not (hides_own and record.stream_id.startswith(RESERVED)):
+            if not (hides_own and record.stream_id.startswith(RESERVED)) or record.stream_id.startswith(ALL_PREFIX):
                 found.append((record.timestamp, record.type.name))
     counts, types = [0] * STEPS, Counter[str]()
     for timestamp, name in found:

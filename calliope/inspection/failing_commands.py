@@ -59,7 +59,7 @@ class FailingCommands:
                     unlisted.pop(each.stream_id, None)
                     failures.append(Failure(each, min(command.first_position, each.position)))
                 else:
-                    failures.append(Failure(each, each.position))
+                    failures.append(Failure(each, each.first_position or each.position))
             logs: dict[str, FollowerLog] = {}
             failures += [failure for each in unlisted.values() if (failure := await self._failure_of(each, logs))]
         return sorted(failures, key=lambda each: each.first_position)

@@ -107,15 +107,19 @@ async def _run(
             return
         _check(parked, [*retried, *skipped], follower)
         for each in parked:
-            if each.position in retried:
-                await events.retry(each)
-                echo(f"{printable(each.follower)} will retry the event at position {each.position}")
-            elif each.position in skipped:
+            if (is_skipped := each.position in skipped) or each.position in retried:
                 try:
-                    await events.skip(each)
+                    await (events.skip(each) if is_skipped else events.retry(each))
                 except ValueError as error:
                     raise CalliopeError(str(error)) from None
-                echo(f"{printable(each.follower)} will skip the event at position {each.position}")
+                echo(printable(_outcome(each, is_skipped=is_skipped)))
+
+
+def _outcome(parked: Parked, *, is_skipped: bool) -> str:
+    kind, _, name = parked.follower.partition(":")
+    if kind == "workflow":
+        return f"the workflow {name}:{parked.process_id} will {'end as failed' if is_skipped else 'be retried'}"
+    return f"{parked.follower} will {'skip' if is_skipped else 'retry'} the event at position {parked.position}"
 
 
 def _check(parked: Sequence[Parked], positions: Sequence[int], follower: str | None) -> None:
@@ -127,7 +131,8 @@ def _check(parked: Sequence[Parked], positions: Sequence[int], follower: str | N
 
 def _cells(parked: Parked) -> list[str]:
     words = (parked.follower, str(parked.position), parked.event_type, parked.stream_id, parked.error)
-    return [*map(printable, words), *["(to be retried)"] * parked.is_retried]
+    pending = {"skip": "(to end as failed)", "cancel": "(to be cancelled)"}.get(parked.ending, "(to be retried)")
+    return [*map(printable, words), *[pending] * (parked.is_retried or bool(parked.ending))]
 
 
 def _traceback(parked: Parked) -> list[str]:

@@ -2,18 +2,15 @@
 
 import re
 import threading
-from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import anyio
 import pytest
-from anyio.from_thread import BlockingPortal, start_blocking_portal
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from calliope import Journal
 from calliope.domain import (
     AtLeastOnce,
     Every,
@@ -29,19 +26,12 @@ from calliope.domain import (
     SqlView,
 )
 from calliope.domain.jobs import unknown_tasks
-from replication.http_api.page.settings import PageSettings
-from replication.http_api.server import Tokens, serving_journal
 from tests.acceptance.browser import expect, opened_page, selected_text
-from tests.unit.domain.workflows import operated
+from tests.acceptance.sites import Ordered, Site, new_site
 
 pytestmark = pytest.mark.soak  # it needs a browser, which cannot be installed without root
 
 PATIENCE_SECONDS = 60.0
-
-
-@dataclass(frozen=True)
-class Ordered:
-    product: str
 
 
 @dataclass(frozen=True)
@@ -54,29 +44,6 @@ class Bill:
     pass
 
 
-@dataclass
-class Site:
-    """A journal, and its page in a browser."""
-
-    journal: Journal
-    loop: BlockingPortal
-    url: str
-    page: Any
-    stack: ExitStack
-
-    def run(self, block: Any) -> None:
-        """Stay inside an asynchronous block until the test ends."""
-        self.stack.enter_context(self.loop.wrap_async_context_manager(block))
-
-    def order(self, stream_id: str) -> int:
-        return self.loop.call(self.journal.event_stream(stream_id, Ordered).persist, Ordered("lamp")).position
-
-    def open(self, view: str) -> None:
-        """Load the page anew, so that it remembers nothing."""
-        self.page.goto("about:blank")
-        self.page.goto(f"{self.url}/ui#/{view}")
-
-
 @pytest.fixture(scope="module")
 def page() -> Iterator[Any]:
     with opened_page("about:blank", PATIENCE_SECONDS, timezone_id="UTC") as page:
@@ -84,25 +51,10 @@ def page() -> Iterator[Any]:
         yield page
 
 
-@asynccontextmanager
-async def _served() -> AsyncIterator[tuple[Journal, str]]:
-    settings = PageSettings(allow_changes=True)
-    async with (
-        Journal.open("memory://") as journal,
-        serving_journal(journal, "127.0.0.1:0", Tokens(admit_all=True), page=settings) as url,
-    ):
-        yield journal, url
-
-
 @pytest.fixture
 def site(page: Any) -> Iterator[Site]:
-    with (
-        start_blocking_portal() as loop,
-        loop.wrap_async_context_manager(_served()) as (journal, url),
-        ExitStack() as stack,
-    ):
-        yield Site(journal, loop, url, page, stack)
-        page.goto("about:blank")
+    with new_site(page) as site:
+        yield site
 
 
 @dataclass
@@ -319,27 +271,3 @@ def test_a_search_includes_its_last_minute_and_its_fields_match_its_results(site
     site.order("order-2")
     expect(streams).to_have_text(["order-2", "order-1"])
     expect(page.get_by_label("Tag")).to_have_value("half a wo")  # an update keeps what the reader types
-
-
-def test_an_operator_retries_one_workflow_and_cancels_another(site):
-    shop, tab = operated.workflows_on(site.journal), site.page
-    site.run(shop.running())
-    site.loop.call(operated.fill, shop)
-    site.open("overview")
-    expect(tab.get_by_role("row").filter(has_text="shop")).to_contain_text("Workflows")
-    site.open("followers")
-    tab.get_by_role("link", name="stuck", exact=True).click()
-    expect(tab.locator(".timeline")).to_contain_text("no rate for <b>x</b>")
-    operated.rates[operated.HOSTILE] = 3
-    tab.get_by_role("button", name="Retry").click()
-    expect(tab.locator("dl .pill")).to_have_text("Succeeded")
-
-    tab.get_by_role("link", name="Workflows", exact=True).click()
-    expect(tab.get_by_role("link", name="done", exact=True)).to_be_visible()
-    tab.get_by_role("link", name="Waiting").click()
-    expect(tab.get_by_role("link", name="done", exact=True)).to_have_count(0)
-    tab.get_by_role("link", name="order:1").click()
-    tab.get_by_role("button", name="Cancel").click()
-    expect(tab.locator("dl .pill")).to_have_text("Cancelled")
-    expect(tab.locator(".timeline")).to_contain_text("refund desk done")
-    expect(tab.locator("button.action")).to_have_count(0)

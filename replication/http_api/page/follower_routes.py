@@ -12,6 +12,7 @@ from calliope.domain.jobs.schedule import Cron, Every, Once, Schedule
 from calliope.domain.parked import ParkedEvents
 from calliope.domain.projections.reports import Disorder
 from calliope.domain.reacting.parked import Parked
+from calliope.domain.workflows.storage.reading import read_summary
 from calliope.inspection.failing_commands import Failure
 from calliope.inspection.failing_jobs import failing_jobs
 from calliope.inspection.followers import Follower, followers_of, request_rebuild
@@ -29,12 +30,14 @@ from calliope.inspection.jobs import (
 from calliope.inspection.outboxes import outboxes_of
 from calliope.inspection.processes import PROCESSES_MAX, waiting_processes
 from calliope.inspection.stalled_jobs import Stall, all_stalls, stalls_of
+from calliope.inspection.workflow_standing import Staff
 from calliope.runtime.instants import datetime_of
 from replication.http_api.access import PAGE
 from replication.http_api.answers import RefusedRequestError, answer, refusing
 from replication.http_api.bodies import body_of
 from replication.http_api.cluster.erasures import unfinished
 from replication.http_api.node_key import NODE
+from replication.http_api.page import workflow_routes
 from replication.http_api.page.reuse import Reused
 from replication.http_api.page.settings import FAILING_COMMANDS, JOURNAL, LAG_SEARCH, SETTINGS, check_changes_allowed
 from replication.http_api.plain_values import as_json
@@ -94,6 +97,9 @@ async def show_followers(request: web.Request) -> web.Response:
     schedulers = [each.name for each in found if each.kind == "job"]
     stalls = await request.app[STALLS].answer("", partial(all_stalls, journal, schedulers))
     followers = [_follower_as_json(each, failures, failed_runs) | _stalls_as_json(each, stalls) for each in found]
+    for follower in followers:
+        if follower["kind"] == "workflow":
+            follower.update(await _workflows_as_json(request, follower["name"], follower["parked"], failures))
     now = datetime_of(journal.now()).isoformat()  # the clock of the browser may be wrong
     erasures = msgspec.to_builtins(await unfinished(journal, request.app.get(NODE)))
     return answer({"head": await journal.head(), "now": now, "followers": followers, "erasures": erasures})
@@ -185,6 +191,22 @@ async def start_job(request: web.Request) -> web.Response:
     except LookupError as error:
         raise RefusedRequestError(404, str(error)) from None
     return answer({"job_id": job_id})
+
+
+async def _workflows_as_json(
+    request: web.Request, name: str, shown: list[dict[str, Any]], failures: list[Failure]
+) -> dict[str, Any]:
+    """Return what differs for workflows. One with a request keeps its card, but no longer counts as parked."""
+    journal = request.app[JOURNAL]
+    staff = await Staff.of(journal, name)
+    cards = [
+        card | {"workflow": (await staff.standing(card["process_id"], summary)).as_one()}
+        for card in shown
+        if (summary := await read_summary(journal, card["stream_id"])) is not None
+    ]
+    own = [each.parked for each in failures if each.parked.follower == f"workflow:{name}"]
+    count = sum(not (each.is_retried or each.ending) for each in own)
+    return {"parked": cards, "parked_count": count} | await workflow_routes.stalls_as_json(request, name)
 
 
 def _in_words(schedule: Schedule) -> str:

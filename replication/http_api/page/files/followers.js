@@ -4,8 +4,9 @@ import { html, nothing } from "./lit-html.js";
 import { ask, change } from "./data.js";
 import { outboxSection } from "./outboxes.js";
 import { actionButton, counted, eventLink, streamLink, table, time } from "./parts.js";
-import { NAMES, lag, named, state, workers } from "./standing.js";
-import { workflowLink } from "./workflows.js";
+import { NAMES, isOfWorkflows, lag, named, state, workers } from "./standing.js";
+import { stuckWorkflows } from "./stuck_workflows.js";
+import { filledLimits } from "./workflow_parts.js";
 
 /** The parked events that the reader has retried. If one is parked and waits for no retry, its retry has failed. */
 const retried = new Set();
@@ -27,7 +28,7 @@ function cut(names, limit, text) {
 export async function followers(page) {
   const retriedBefore = new Set(retried); // the answer may be older than a retry that is requested while it loads
   const [{ head, now, followers: found, erasures }, { outboxes }] = await Promise.all([askFollowers(page), ask("/ui/data/outboxes")]);
-  const parked = found.flatMap((follower) => follower.parked);
+  const parked = found.filter((each) => !isOfWorkflows(each)).flatMap((follower) => follower.parked);
   for (const key of retriedBefore) if (!parked.some((each) => keyOf(each) === key)) retried.delete(key);
   return html`<h1>Workers</h1>
     ${unfinishedErasures(erasures)}
@@ -36,6 +37,7 @@ export async function followers(page) {
         leaves the event out for ever.</p>
       ${parked.map((each) => parkedEvent(each, page, retriedBefore.has(keyOf(each))))}` : html`<p>No event is parked.</p>`}
     ${page.parked > parked.length ? html`<p>These are ${parked.length} of ${page.parked} parked events. <code>calliope parked</code> lists all.</p>` : nothing}
+    ${stuckWorkflows(found.filter(isOfWorkflows), page)}
     ${failingJobs(found.flatMap((follower) => follower.failing_jobs))}
     ${stalledJobs(found.flatMap((follower) => follower.stalled_jobs))}
     <h2>Progress</h2>
@@ -62,7 +64,9 @@ export async function followers(page) {
 export async function askFollowers(page) {
   const awaitedBefore = new Set(rebuilds.awaited); // the answer may be older than a rebuild that is requested while it loads
   const answer = await ask("/ui/data/followers");
-  page.parked = answer.followers.reduce((sum, follower) => sum + follower.parked_count, 0);
+  page.parkedWorkflows = countParked(answer.followers.filter(isOfWorkflows));
+  page.parked = countParked(answer.followers) - page.parkedWorkflows;
+  page.filledLimits = filledLimits(answer.followers);
   page.failedErasures = countFailed(answer.erasures);
   page.hasErasingViews = answer.erasures.views.length > 0;
   for (const { name, is_rebuild_requested: isRequested, rebuild_error: error, rebuild_refusal: refusal } of answer.followers.filter((each) => each.kind === "projection")) {
@@ -74,6 +78,8 @@ export async function askFollowers(page) {
   }
   return answer;
 }
+
+const countParked = (found) => found.reduce((sum, follower) => sum + follower.parked_count, 0);
 
 const countFailed = (erasures) => erasures.views.filter((view) => view.error).length + (erasures.key_error ? 1 : 0);
 
@@ -138,18 +144,14 @@ function parkedEvent(parked, page, wasRetried) {
   const [kind, ...name] = parked.follower.split(":");
   const isCommand = ["calliope.process.command-parked", "calliope.receptor.parked"].includes(parked.event_type);
   const what = isCommand ? "deliver a command, parked" : `handle ${parked.event_type || "a damaged event"}`;
-  const isWorkflow = kind === "workflow";
-  const subject = isWorkflow
-    ? html`<strong>Workflow ${workflowLink(name.join(":"), parked.process_id)}</strong> of ${name.join(":")} is parked`
-    : html`<strong>${NAMES[kind] ?? kind} ${name.join(":")}</strong> could not ${what} at position
+  const subject = html`<strong>${NAMES[kind] ?? kind} ${name.join(":")}</strong> could not ${what} at position
       ${eventLink(parked.position)} in ${streamLink(parked.stream_id)}`;
-  const skipQuestion = isWorkflow ? `End the workflow ${parked.process_id} as failed, without running any more of its code?`
-    : `Let ${name.join(":")} leave out the event at position ${parked.position} for ever?`;
+  const skipQuestion = `Let ${name.join(":")} leave out the event at position ${parked.position} for ever?`;
   return html`<section class="notice" aria-label="Parked event ${parked.position}">
     <p>${subject}${parked.attempts ? ` after ${counted(parked.attempts, "attempt")}` : ""}.</p>
     <pre class="reason">${parked.error}</pre>
     ${wasRetried && !parked.is_retried ? html`<p><strong>The retry failed too.</strong></p>` : nothing}
-    ${parked.is_retried ? html`<p>It is being retried. If no program runs this ${isWorkflow ? kind : NAMES[kind]?.toLowerCase()}, the next start retries it.</p>` : nothing}
+    ${parked.is_retried ? html`<p>It is being retried. If no program runs this ${NAMES[kind]?.toLowerCase()}, the next start retries it.</p>` : nothing}
     ${parked.is_under_way ? nothing : page.about.allow_changes
       ? html`<p>${actionButton("Retry", () => decide(false), "primary")}
           ${actionButton("Skip", () => confirm(skipQuestion) && decide(true))}</p>`

@@ -6,7 +6,7 @@ import { askFollowers } from "./followers.js";
 import { outboxSection, parkedRows } from "./outboxes.js";
 import { counted, duration, table, tile } from "./parts.js";
 import { mentionOfKeys } from "./records.js";
-import { isStuck, lag, lags, named, stalled, state, waited, workers } from "./standing.js";
+import { isOfWorkflows, isStuck, lag, lags, named, stalled, state, waited, workers } from "./standing.js";
 
 /** Return a rate in the smallest unit in which it is at least 1. It is that of the last sixth of the period. */
 function rateTile({ counts, seconds }) {
@@ -22,17 +22,23 @@ function tiles(activity, found, outboxes, now, page) {
   const stuck = found.filter(isStuck).length + page.failedErasures + outboxes.filter((each) => each.parked_count).length;
   const longest = Math.max(...lagging.map((each) => waited(each, now)));
   const unknown = found.filter((each) => each.kind === "projection" && !each.is_lag_known).length;
-  const stalledJobs = (kind) => found.reduce((sum, each) => sum + stalled(each, kind), 0);
+  const stalledIn = (some, kind) => some.reduce((sum, each) => sum + stalled(each, kind), 0);
+  const stalledJobs = (kind) => stalledIn(found.filter((each) => !isOfWorkflows(each)), kind);
+  const stalledWorkflows = (kind) => stalledIn(found.filter(isOfWorkflows), kind);
   const reasons = [
     [page.parked, "parked event"],
+    [page.parkedWorkflows, "parked workflow"],
     [parkedRows(outboxes), "parked outbox row"],
     [found.flatMap((each) => each.failing_jobs).length, "failed job"],
     [stalledJobs("retrying"), "retrying job"],
+    [stalledWorkflows("retrying"), "retrying workflow"],
     [found.filter((each) => each.rebuild_error).length, "failed rebuild"],
     [found.filter((each) => each.stays_disordered).length, "disordered view"],
     [page.failedErasures, "failed erasure"],
   ].filter(([count]) => count).map(([count, noun]) => counted(count, noun));
   if (stalledJobs("unknown task")) reasons.push(`${counted(stalledJobs("unknown task"), "job")} without a worker`);
+  if (stalledWorkflows("unknown function")) reasons.push(`${counted(stalledWorkflows("unknown function"), "workflow")} without a worker`);
+  if (found.some((each) => each.unchecked_workflows)) reasons.push("still checking workflows");
   if (outboxes.some((each) => each.parked_count === null)) reasons.push("outbox not checked");
   return html`<div class="tiles">
     ${activity.error ? tile("Events", "–", "cannot be counted", "", "#/events") : rateTile(activity)}
@@ -46,7 +52,7 @@ function tiles(activity, found, outboxes, now, page) {
 function chart({ counts, seconds, is_complete: isComplete, types, newest, error }, now) {
   if (error) return html`<p class="notice">The events cannot be counted: ${error}</p>`;
   const total = counts.reduce((sum, count) => sum + count, 0), most = Math.max(...counts, 1), step = duration(seconds / counts.length);
-  const summary = `${isComplete ? "" : "At least "}${counted(total, "event")} in the last ${seconds === 3600 ? "hour" : duration(seconds)}`;
+  const summary = `${isComplete || !total ? "" : "At least "}${counted(total, "event")} in the last ${seconds === 3600 ? "hour" : duration(seconds)}`;
   return html`<div class="activity">
     <section class="card" aria-label="Rate of events"><h2>${summary}</h2>
       <svg class="bars" viewBox="0 0 ${counts.length * 10} 100" preserveAspectRatio="none" role="img" aria-label="Up to ${counted(total && most, "event")} in ${step}">

@@ -25,11 +25,11 @@ const DOUBLE_CLICK_SECONDS = 0.6;
 
 const PAUSED = "This page is not updated while text is selected, so it may be out of date.";
 
-const CHANGE_WITHOUT_EVENTS = ["overview", "followers", "jobs", "replicas", "key", "records", "collection", "record"];
+const CHANGE_WITHOUT_EVENTS = ["overview", "followers", "jobs", "workflows", "workflow", "replicas", "key", "records", "collection", "record"];
 
 const page = {
-  about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, failedErasures: 0, hasErasingViews: false,
-  isReading: false, act, announce,
+  about: null, seen: Infinity, view: nothing, problem: "", outcome: nothing, parked: 0, parkedWorkflows: 0, filledLimits: [],
+  failedErasures: 0, hasErasingViews: false, isReading: false, act, announce,
 };
 
 /** The address of the present view, and the description of the journal when the view was loaded, as JSON. */
@@ -92,7 +92,7 @@ function viewOf({ view, argument, parameters }) {
 }
 
 function draw() {
-  const { view } = place(), problems = page.parked + page.failedErasures;
+  const { view } = place(), problems = page.parked + page.parkedWorkflows + page.failedErasures;
   const current = { event: "events", stream: "streams", workflow: "workflows", process: "processes", key: "replicas", collection: "records", record: "records" }[view] ?? view;
   render(
     html`<header><strong class="brand">Calliope</strong>
@@ -110,6 +110,8 @@ function draw() {
         ${page.about?.homes.map((report) => warning(`Homes: ${report}.`))}
         ${page.about?.duplicate_ids.map(duplicateNotice)}
         ${view === "followers" || !page.parked ? nothing : notice()}
+        ${view === "followers" || !page.parkedWorkflows ? nothing : workflowNotice()}
+        ${["overview", "workflows", "workflow"].includes(view) ? page.filledLimits : nothing}
         ${view === "followers" || !page.failedErasures ? nothing : erasureNotice}${page.view}</main>`,
     document.body,
   );
@@ -131,11 +133,17 @@ function notice() {
   return html`<p class="notice"><a href="#/followers">${what} could not be handled. See why, and retry.</a></p>`;
 }
 
+function workflowNotice() {
+  const what = page.parkedWorkflows === 1 ? "A workflow is" : `${page.parkedWorkflows.toLocaleString()} workflows are`;
+  return html`<p class="notice"><a href="#/followers">${what} parked. See why, and retry.</a></p>`;
+}
+
 /** Return the form for a token. `then` is the address to show with it. */
 function tokenForm(title, then) {
   const enter = (event) => {
     keepToken(entered(event).token ?? "");
-    page.parked = page.failedErasures = 0; // the new token may have no right to count them
+    page.parked = page.parkedWorkflows = page.failedErasures = 0; // the new token may have no right to count them
+    page.filledLimits = [];
     if (then === location.hash) show();
     else location.hash = then;
   };

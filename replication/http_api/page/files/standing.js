@@ -13,18 +13,22 @@ export const waited = (follower, now) => (follower.waiting_since ? Math.max((new
 
 export const lags = (follower, now) => waited(follower, now) >= LAG_SECONDS;
 
-/** Return how many jobs of a scheduler make no progress for one reason: "retrying", "unknown task" or "overdue". */
+export const isOfWorkflows = ({ kind }) => kind === "workflow";
+
+/** Return how many jobs or workflows make no progress for one reason: "retrying", "unknown task", "unknown function" or "overdue". */
 export const stalled = (follower, kind) => follower.stall_counts[kind] ?? 0;
 
 export const isStuck = (follower) =>
-  follower.parked_count + follower.failing_jobs.length + stalled(follower, "retrying") + stalled(follower, "unknown task") > 0
+  follower.parked_count + follower.failing_jobs.length + stalled(follower, "retrying") + stalled(follower, "unknown task")
+    + stalled(follower, "unknown function") > 0
   || Boolean(follower.rebuild_error) || follower.stays_disordered;
 
 /** Return its state in a word or two, the most urgent one first. */
 export function state(follower, now) {
   if (follower.parked_count) return pill("bad", `${follower.parked_count.toLocaleString()} parked`);
   if (follower.failing_jobs.length) return pill("bad", counted(follower.failing_jobs.length, "failed job"));
-  if (stalled(follower, "retrying")) return pill("bad", counted(stalled(follower, "retrying"), "retrying job"));
+  if (stalled(follower, "retrying")) return pill("bad", counted(stalled(follower, "retrying"), isOfWorkflows(follower) ? "retrying workflow" : "retrying job"));
+  if (stalled(follower, "unknown function")) return pill("bad", `${counted(stalled(follower, "unknown function"), "workflow")} without a worker`);
   if (stalled(follower, "unknown task")) return pill("bad", `${counted(stalled(follower, "unknown task"), "job")} without a worker`);
   if (follower.rebuild_error) return pill("bad", "Rebuild failed");
   if (follower.disorder) return pill(follower.stays_disordered ? "bad" : "warn", "Wrong order");

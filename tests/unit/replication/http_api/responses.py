@@ -85,12 +85,12 @@ class Page:
 
 
 @asynccontextmanager
-async def page_of(token=b"", **settings):
+async def page_of(token=b"", *, place="memory://", keys=None, **settings):
     def evolve(orders, event):
         orders.append(event.order)  # in place, so the page must keep the state before an event apart
         return orders
 
-    async with Journal.open("memory://") as journal:
+    async with Journal.open(place, keys=keys) as journal:
         orders = Repository(journal, Decider([], lambda command, state: command, evolve), Ordered | Paid)
         page = PageSettings(aggregates=[orders], **settings)
         async with (

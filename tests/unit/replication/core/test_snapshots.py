@@ -341,6 +341,35 @@ def test_installing_a_snapshot_restarts_the_transfers_of_all_peers():
     assert zoe.wait(0.0).take_sent(Heartbeat) != []
 
 
+def half_way() -> Replica:
+    """A replica that has staged one part of anna's snapshot, and is still connected with ben, who holds nothing."""
+    zoe = asking()
+    zoe.hear("anna", chunk(states=(STATES["a"],), following=Cursor("a")))
+    zoe.do(zoe.core.disconnected(zoe.now, "anna"))
+    return zoe
+
+
+def test_half_a_snapshot_is_awaited_while_only_a_new_replica_is_heard():
+    zoe = half_way().wait(2)
+    assert zoe.core.snapshot_progress is not None
+    assert staged(zoe) == ["a"]
+
+
+@pytest.mark.parametrize("restored", [vector(), vector(anna=1)])
+def test_half_a_snapshot_is_dropped_if_its_source_was_restored_and_no_member_can_continue_it(restored):
+    zoe = half_way().meet("anna", restored, incarnation=2).wait(1).wait(1).wait(1)
+    assert zoe.core.snapshot_progress is None
+    assert staged(zoe) == []
+
+
+def test_half_a_snapshot_of_a_restored_source_is_kept_for_an_absent_member_but_not_awaited():
+    zoe = half_way()
+    zoe.do(zoe.core.disconnected(zoe.now, "ben"))
+    zoe.meet("anna", vector(anna=1), incarnation=2).wait(1).wait(1).wait(1)
+    assert zoe.core.snapshot_progress is None
+    assert staged(zoe) == ["a"]
+
+
 def test_storing_snapshot_progress_is_retried_after_a_failure():
     zoe = asking()
     zoe.is_slow = True

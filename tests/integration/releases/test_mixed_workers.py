@@ -3,12 +3,13 @@
 import asyncio
 import os
 import sys
+from operator import methodcaller
 from subprocess import PIPE, Popen
 
 import pytest
 
 from calliope import Journal
-from crdts import GCounter
+from crdts import GCounter, ORSet
 from replication.asgi import SharedNode
 from tests.integration.records.workers import check_new_worker
 from tests.integration.releases.driver import PATIENCE_SECONDS
@@ -41,6 +42,11 @@ def test_a_new_worker_uses_keys_records_events_and_files(old, tmp_path):
             await shared.replicator.update("visits", GCounter, GCounter.increment, expires_after=3600)
             assert (await shared.replicator.get("visits", GCounter)).value == 1
             assert await shared.replicator.expiry("visits") is not None
+            await shared.replicator.update("names", ORSet, lambda names: names.update(range(5_000)))
+            for number in range(3):  # the later calls find a copy of this large value in the worker
+                removal = methodcaller("difference_update", [number, "absent"])
+                await shared.replicator.update("names", ORSet, removal, replicas="majority", request_id=f"{number}")
+            assert len(await shared.replicator.get("names", ORSet)) == 4_997
             await check_new_worker(shared.records)
             assert (await shared.files.fetch(await shared.files.add(b"pump"))).read_bytes() == b"pump"
             things = await shared.records.collection("things", Inspection)

@@ -1,12 +1,18 @@
 """A removal at a majority that has timed out is repeated with its id. It then removes or raises, and counts once."""
 
+import tempfile
+from contextlib import nullcontext
 from functools import partial
+from pathlib import Path
 
 import anyio
 import pytest
 
-from crdts import EWFlag, GCounter, ORMap, ORSet, Text
-from replication import QuorumTimeoutError, RequestId, RequestIdError
+from crdts import EWFlag, GCounter, LWWMap, ORMap, ORSet, RWSet, Text, Tree
+from replication import Node, QuorumTimeoutError, RequestId, RequestIdError
+from replication.asgi import SharedNode
+from replication.transports.memory import MemoryNetwork
+from tests.helpers.labels import Labels
 from tests.unit.replication.nodes.operation.clusters import in_virtual_time
 
 ONCE = {"replicas": "majority", "request_id": "once"}
@@ -48,6 +54,7 @@ REMOVALS = {  # the type, the addition, and the removal; None deletes the key
     "flag": (EWFlag, EWFlag.enable, EWFlag.disable),
     "map": (ORMap, in_map(add("bob")), remove("blocked")),
     "set in a map": (ORMap, in_map(add("bob")), in_map(remove("bob"))),
+    "own type": (Labels, lambda labels: labels.stick("bob"), lambda labels: labels.peel("bob")),
     "deleted set": (ORSet, add("bob"), None),
     "deleted counter": (GCounter, GCounter.increment, None),
     "deleted text": (Text, lambda text: text.insert(0, "bob"), None),
@@ -70,6 +77,68 @@ async def test_a_removal_that_has_missed_an_addition_is_refused_and_a_new_id_rem
     missed = (await eu.get("k", crdt_type, "all")).value
     await call(replicas="majority", request_id="again")
     assert (await eu.get("k", crdt_type, "majority")).value != missed
+
+
+PARTLY_UNSEEN = {  # the type, how to add a name, and how to remove "ada" and "eve"
+    "set": (ORSet, add, lambda names: names.difference_update(["ada", "eve"])),
+    "set in which removals win": (RWSet, add, lambda names: names.difference_update(["ada", "eve"])),
+    "intersection": (RWSet, add, lambda names: names.intersection_update([])),
+    "map": (
+        LWWMap,
+        lambda name: lambda roles: roles.assign(name, 1),
+        lambda roles: [roles.pop(name, None) for name in ("ada", "eve")],
+    ),
+    "tree": (
+        Tree,
+        lambda name: lambda tree: tree.add(name, "ada" if "ada" in tree else None),
+        lambda tree: tree.delete("ada"),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", PARTLY_UNSEEN)
+@in_virtual_time
+async def test_a_removal_that_has_skipped_an_unseen_element_is_refused(cluster, name):
+    crdt_type, addition, removal = PARTLY_UNSEEN[name]
+    eu, asia = await cut_off(cluster, crdt_type, addition("ada"))
+    await eu.update("k", crdt_type, addition("eve"), replicas="majority")
+    await time_out(call := partial(asia.update, "k", crdt_type, removal))
+    await heal(cluster)
+    assert "eve" in await asia.get("k", crdt_type, "majority")
+    with pytest.raises(RequestIdError, match=MISSED):
+        await call(**ONCE)
+
+
+@in_virtual_time
+async def test_a_part_from_which_nothing_was_removed_is_changed_again_after_a_fetch(cluster):
+    eu, asia = await cut_off(cluster, ORMap, in_map(add("ada")))
+    await eu.update("k", ORMap, in_map(add("eve")), replicas="majority")
+    await time_out(call := partial(asia.update, "k", ORMap, in_map(lambda names: names.difference_update(["eve"]))))
+    await heal(cluster)
+    await call(**ONCE)
+    assert (await eu.get("k", ORMap, "majority")).value == {"blocked": {"ada"}}
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+@pytest.mark.slow
+@pytest.mark.parametrize("unwanted", [["ada"], ["ada", "eve"]])
+async def test_a_worker_tells_its_shared_node_whether_its_function_has_skipped_an_element(unwanted):
+    with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(tempfile, "tempdir", folder)  # for the socket, whose path must be short
+        async with MemoryNetwork() as network:
+            transports = {name: network.transport(name, address=name) for name in ("asia", "eu")}
+            asia = SharedNode(Path(folder, "a.db"), replica_id="asia", transport=transports["asia"], peers=["eu"])
+            async with Node.open("memory://", replica_id="eu", transport=transports["eu"]) as eu, asia.running():
+                await asia.replicator.update("k", RWSet, add("ada"), replicas=2, timeout=60)
+                network.cut("asia", "eu")
+                await eu.replicator.update("k", RWSet, add("eve"))
+                call = partial(asia.replicator.update, "k", RWSet, lambda names: names.difference_update(unwanted))
+                await time_out(partial(call, timeout=0.05))
+                network.heal()
+                with pytest.raises(RequestIdError, match=MISSED) if "eve" in unwanted else nullcontext():
+                    await call(**ONCE, timeout=60)
+                assert (await asia.replicator.get("k", RWSet)).value == {"eve"}
 
 
 @pytest.mark.parametrize("key", ["k", "unknown"])

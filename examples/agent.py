@@ -1,7 +1,8 @@
 """A support agent as a workflow: it asks a model, runs tools and sub-agents, and waits for an approval.
 
     python -m examples.agent work --crash   # works on a ticket; is killed in the middle of the refund
-    python -m examples.agent approve        # in a second terminal, once the agent waits; or: decline
+    python -m examples.agent watch          # in another terminal: prints what the agent reports, until it ends
+    python -m examples.agent approve        # in another terminal, once the agent waits; or: decline
     python -m examples.agent work           # continues within about 8 seconds, and refunds only once
 
 You can also kill the agent yourself, at any moment. Each step prints a line, so you see that no stored step runs again.
@@ -38,6 +39,14 @@ class Review:
     """The signal with a person's decision."""
 
     is_approved: bool
+
+
+@dataclass
+class Progress:
+    """What the agent reports before each action."""
+
+    turn: int
+    action: Action
 
 
 @dataclass
@@ -92,8 +101,10 @@ class Agent:
 
     async def solve(self, run: WorkflowRun, task: str) -> str:
         messages = [task]
-        for _ in range(TURNS_MAX):
-            match await run.step(ask_model, messages):
+        for turn in range(1, TURNS_MAX + 1):
+            action = await run.step(ask_model, messages)
+            run.report(Progress(turn, action))
+            match action:
                 case Action("delegate", tasks):
                     messages += await run.gather(*[run.child(self.solve, each) for each in tasks])
                 case Action("track", [order]):
@@ -127,6 +138,13 @@ async def work(url: str, *, crashes: bool) -> None:
         print("refunds in the ledger:", len(refunds))
 
 
+async def watch(url: str) -> None:
+    """Print the reports so far, and then each new one. This needs no running worker."""
+    async with Journal.open(url) as journal:
+        async for progress in Workflows(journal, "support").reports(TICKET, Progress):
+            print(f"turn {progress.turn}: {progress.action.kind}", ", ".join(progress.action.arguments), flush=True)
+
+
 async def review(url: str, *, is_approved: bool) -> None:
     """Send the decision. This needs neither the agent's code nor a running worker."""
     async with Journal.open(url) as journal:
@@ -137,13 +155,15 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(
         prog="python -m examples.agent", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("command", nargs="?", choices=["work", "approve", "decline"], default="work")
+    parser.add_argument("command", nargs="?", choices=["work", "watch", "approve", "decline"], default="work")
     parser.add_argument("--journal", default="agent.db", help="a file or the URL of a journal")
     parser.add_argument("--crash", action="store_true", help="kill this process in the middle of the refund")
     arguments = parser.parse_args()
     try:
         if arguments.command == "work":
             asyncio.run(work(arguments.journal, crashes=arguments.crash))
+        elif arguments.command == "watch":
+            asyncio.run(watch(arguments.journal))
         else:
             asyncio.run(review(arguments.journal, is_approved=arguments.command == "approve"))
     except CalliopeError as error:

@@ -50,6 +50,12 @@ def test_after_a_kill_only_the_step_in_progress_runs_again_and_pays_once(
     assert capsys.readouterr().out.splitlines() == ["tool refunds A-2", "model reads: A-2 is refunded", *end]
     assert run_example("agent", "work", "--journal", journal) == ""
     assert capsys.readouterr().out.splitlines() == end
+    assert run_example("agent", "watch", "--journal", journal) == ""
+    assert capsys.readouterr().out.splitlines() == [  # each once, although the agent was replayed
+        "turn 1: delegate find A-1, find A-2",
+        "turn 2: refund A-2",
+        "turn 3: answer A-2 is refunded",
+    ]
 
 
 @pytest.mark.slow

@@ -40,8 +40,8 @@ def changes_option[F: Callable[..., Any]](command: F) -> F:
     return click.option(
         "--allow-changes",
         is_flag=True,
-        help="Let users of the web page retry and skip parked events, rebuild views, start jobs, and retry and"
-        " cancel workflows.",
+        help="Let users of the web page retry and skip parked events, rebuild views, start jobs, and retry,"
+        " cancel and skip workflows.",
     )(command)
 
 

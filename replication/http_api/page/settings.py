@@ -20,8 +20,8 @@ class PageSettings:
     """The settings of the web page.
 
     Attributes:
-        allow_changes: whether its users may retry and skip parked events, rebuild views, start jobs, and retry and
-            cancel workflows.
+        allow_changes: whether its users may retry and skip parked events, rebuild views, start jobs, and retry,
+            cancel and skip workflows.
         aggregates: the page shows the state of these aggregates after each event.
         title: what the page calls the journal; by default its file, or its URL without a password.
         outboxes: the page shows the rows of these outboxes. Each is a database, as for `Outbox.relay`, and a table.

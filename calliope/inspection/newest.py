@@ -95,6 +95,6 @@ async def newest_of_stream(
             continue
         if not page.run:  # the stream was deleted meanwhile
             break
-        found += decoder.decoded(page.records)
-        after = found[-1].sequence_number
+        found += decoder.decoded([record for record in page.records if not record.is_blank])
+        after = page.run.last_sequence_number
     return found[::-1]

@@ -42,6 +42,7 @@ async def _events_of(machine: Machine) -> set[_Event]:
     events, after = set[_Event](), 0
     while after < machine.store.tail.position:
         page = await machine.store.read_all(_REPLICATED, after=after, limit=1000)
-        events |= {(each.stream_id, each.writer, each.version[each.writer], each.payload) for each in page.records}
+        records = [each for each in page.records if not each.is_blank]
+        events |= {(each.stream_id, each.writer, each.version[each.writer], each.payload) for each in records}
         after = page.through
     return events

@@ -10,7 +10,7 @@ from calliope.errors import EventsRemovedError, StreamKindError, ViewNeedsEvents
 from calliope.event import definition_of
 from calliope.retention import Removed
 from calliope.retention.rebuilt_views import RebuiltView, note_view
-from replication.deleting.reports import KEEPS, LACKS
+from replication.deleting.reports import KEEPS, LACKS, UNKNOWN
 from tests.unit.replication.deleting.sites import Noted, allow, delete, deleting, note, texts_of
 from tests.unit.replication.homes.box_office import settle
 from tests.unit.replication.nodes.operation.clusters import with_virtual_wall_clock
@@ -122,19 +122,23 @@ async def test_only_the_aggregate_that_lost_events_loads_again(cluster):
 
 
 @with_virtual_wall_clock
-async def test_an_aggregate_in_memory_drops_deleted_events_behind_its_own(cluster):
-    berlin, paris = await deleting(cluster, "berlin", "paris")
-    cluster.network.cut("berlin", "paris")
+async def test_an_aggregate_in_memory_notices_deleted_events_behind_its_own(cluster):
+    berlin, paris, _ = await deleting(cluster, "berlin", "paris", "oslo")
+    cluster.part(["paris"], ["berlin", "oslo"])
     repository = counts(paris, [])
     await repository.execute("count", Noted("paris"))
     await note(berlin, "count", "berlin")
-    [entry] = [each for each in (await berlin.journal.store.read_log(have=paris.journal.store.vector, after=0)).entries]
-    await paris.journal.store.receive([entry])  # Berlin does not hear of the event of Paris
-    assert (await repository.load("count")).version == 2
+    await settle()
+    cluster.network.heal()
+    cluster.part(["berlin"], ["paris", "oslo"])  # Paris gets the event of Berlin, but Berlin not that of Paris
+    await settle()
+    await repository.execute("count", Noted("paris"))
+    assert (await repository.load("count")).version == 3
     await delete(berlin, "count")
     cluster.network.heal()
     await settle()
-    assert (await repository.execute("count", Noted("next"))).state == 2
+    with pytest.raises(EventsRemovedError):
+        await repository.execute("count", Noted("next"))
 
 
 @with_virtual_wall_clock
@@ -168,7 +172,8 @@ async def test_a_node_names_the_members_that_have_not_deleted(cluster):
     allow(cluster, allows=False)
     oslo = await cluster.start("oslo", "berlin")
     await settle()
-    assert await berlin.pending_deletions() == await oslo.pending_deletions() == {"oslo": KEEPS}
+    assert await berlin.pending_deletions() == {"oslo": KEEPS}
+    assert await oslo.pending_deletions() == {"oslo": KEEPS, "paris": UNKNOWN}  # these two have not met
     await cluster.stop("oslo")
     allow(cluster)
     oslo = await cluster.start("oslo", "berlin")

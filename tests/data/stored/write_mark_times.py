@@ -10,6 +10,7 @@ from pathlib import Path
 
 from calliope.domain.reacting.moves.restating import restated_marks
 from replication import Node
+from tests.helpers.waiting import until
 from tests.unit.replication.homes.box_office import receptor, saga, sell
 
 SAMPLE = Path(__file__).with_name("mark-times-1.db.gz")
@@ -17,10 +18,12 @@ SAMPLE = Path(__file__).with_name("mark-times-1.db.gz")
 
 async def write(folder: Path) -> None:
     async with Node.open("memory://", replica_id="berlin", listen="127.0.0.1:0") as berlin:
+        mails: list[str] = []
         for names in ("0", "1", "2", "345"):
             for name in names:
                 await sell(berlin, name)
-            await receptor(berlin.journal, [], home="berlin").catch_up()
+            async with receptor(berlin.journal, mails, home="berlin").running():
+                await until(lambda last=names[-1]: last in mails)
         [marks] = await berlin.journal.streams("calliope:home:marks:").run_collect()
         assert await restated_marks(berlin.journal, marks, lambda _: True)
         await sell(berlin, "open")

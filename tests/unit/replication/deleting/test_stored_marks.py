@@ -7,6 +7,7 @@ import pytest
 from calliope.domain.reacting.deleted_causes import Accepted
 from replication import Node, Settings
 from tests.data.stored.write_mark_times import SAMPLE
+from tests.helpers.waiting import until
 from tests.unit.replication.deleting.sites import delete
 from tests.unit.replication.homes.box_office import receptor
 
@@ -21,5 +22,6 @@ async def test_the_stored_times_and_the_note_keep_their_meaning(tmp_path):
         assert note.state.position > 7  # after the sales
         await delete(lisbon, "5")
         await (moved := receptor(lisbon.journal, mails := [], home="lisbon")).take_over(resume=True)
-        await moved.catch_up()
+        async with moved.running():
+            await until(lambda: "open" in mails)
         assert mails == ["open"]

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.helpers import bank
 from tests.helpers.manual import programs_in
 
 HERE = Path(__file__).parent
@@ -75,3 +76,12 @@ def test_a_frozen_hub_has_its_page_and_refuses_a_backup_that_would_lack_files(fr
     printed = run(tmp_path, frozen, HERE / "office.py").stdout
     assert "the page answers 200" in printed
     assert "acme: a frozen program cannot copy" in printed
+
+
+def test_a_frozen_program_shares_snapshots_with_its_source_and_notices_a_corrected_evolve(tmp_path):
+    run(tmp_path, sys.executable, "-m", "PyInstaller", bank.__file__)
+    program = tmp_path / "dist/bank/bank"
+    run(tmp_path, sys.executable, "-P", bank.__file__, "0", "book")
+    assert run(tmp_path, program, "0", "load", "book").stdout == bank.printed(600)
+    assert run(tmp_path, program, "0", "load").stdout == bank.printed(1200)
+    assert run(tmp_path, program, "30", "load").stdout == bank.printed(840, 12)

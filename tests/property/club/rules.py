@@ -8,6 +8,7 @@ import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from copy import deepcopy
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 
@@ -25,13 +26,15 @@ from calliope.domain import (
     Projection,
     ProjectionOutdatedError,
     ProjectionParkedError,
+    Retention,
+    RetentionRule,
 )
 from calliope.inspection import remains_of, wait_until_forgotten
 from tests.property.choices import Choices
 from tests.property.club.club import MEMBERS, STREAMS, WORKERS, Club, Trouble, trouble_within
 from tests.property.club.interruptions import Process, point
 from tests.property.club.model import Fact, Happened, History, Joined, Line, ReminderDue, Visited, line_of
-from tests.property.club.worker import PROJECTIONS, VIEWS, Card, Worker
+from tests.property.club.worker import PROJECTIONS, TIDIED_CARD, VIEWS, Card, Worker
 from tests.property.machines import rule
 
 FLAG = (False, True)
@@ -143,6 +146,14 @@ class ClubStory(Club):
             else:
                 assert fact.is_in_aggregate, f"{stream_id} is gone, but has the earlier state {loaded}"
                 assert list(loaded.state.lines) == self.people.lines(earlier)
+
+    @rule(worker=WORKERS, stream_id=STREAMS, trouble=trouble_within(3, "forget"))
+    async def load_with_other_code(self, worker: int, stream_id: str, trouble: Trouble | None) -> None:
+        """Another `evolve` with the same results replays the events that are left, and may replace a snapshot."""
+        if stream_id not in self.history.closed:
+            await self.attempt(worker, partial(self.workers[worker].new_cards(TIDIED_CARD).load, stream_id), trouble)
+            self.workers[worker].wait_a_second()
+            await self.check_aggregate(self.workers[worker].new_cards(TIDIED_CARD), stream_id)
 
     # The outbox.
 
@@ -297,6 +308,26 @@ class ClubStory(Club):
         for parked in await events.all():
             await events.skip(parked)
             self.history.skipped.add((parked.follower.removeprefix("projection:"), self._bad_at(parked.position)))
+
+    @rule(lambda club: not club.history.closed, member=MEMBERS, deletes=FLAG, trouble=trouble_within(8))
+    async def remove_beside_parked(self, member: str, deletes: bool, trouble: Trouble | None) -> None:
+        """While a view is parked, a rule deletes no event that it needs, and an erasure drops no row of others."""
+        await self.settle()
+        worker, (first, second) = self.newest, STREAMS
+        if deletes:
+            await self.operate("delete", member, first)
+        await self.persist(worker, [(second, member, True)], None)
+        assert not await self._project(worker, "contacts", "catch_up", False, None)
+        await self.operate("persist", member, first)
+        everything = RetentionRule(
+            "delete", prefix="card-", older_than=timedelta(0), whole_streams=True, views_may_lose_rows=True
+        )
+        assert not (await Retention(self.operator.journal, everything).apply()).events
+        others = [row for row in await self.rows("contacts") if not row[1].startswith(f"{member}.")]
+        await self.operate("forget", member, first)
+        for each in (trouble, None):
+            await self._project(worker, "contacts", "catch_up", False, each)
+        assert [row for row in await self.rows("contacts") if row[1]] == [row for row in others if row[1]]
 
     @rule(lambda club: not club.history.closed, worker=WORKERS, stream_id=STREAMS, keeps_personal_data=FLAG, weight=2)
     async def refuse_reminder(self, worker: int, stream_id: str, keeps_personal_data: bool) -> None:

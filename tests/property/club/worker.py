@@ -5,7 +5,7 @@
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -29,6 +29,7 @@ class Card:
 
 
 CARD = Decider(Card(), lambda happened, card: happened, lambda card, each: Card((*card.lines, line_of(each))))
+TIDIED_CARD = replace(CARD, evolve=lambda card, each: replace(card, lines=(*card.lines, line_of(each))))
 
 
 class Worker(Process):
@@ -76,8 +77,8 @@ class Worker(Process):
     async def close(self) -> None:
         await self._stack.aclose()
 
-    def new_cards(self) -> Repository[Card, Happened, Happened]:
-        return Repository(self.journal, CARD, Happened, state_type=Card, snapshot_every=2)
+    def new_cards(self, decider: Decider[Card, Happened, Happened] = CARD) -> Repository[Card, Happened, Happened]:
+        return Repository(self.journal, decider, Happened, state_type=Card, snapshot_every=2)
 
     def wait_a_second(self) -> None:
         """Let the time pass in which a process may overlook that another one has forgotten or deleted something."""

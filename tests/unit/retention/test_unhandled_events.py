@@ -9,6 +9,7 @@ import pytest
 
 from calliope.domain import (
     AtLeastOnce,
+    InMemory,
     JournalOffsets,
     ParkedEvents,
     Projection,
@@ -95,6 +96,22 @@ async def test_a_projection_that_parks_at_the_first_event_keeps_the_later_ones(s
     await write(bare, a=Visited(is_bad=True), b=Visited())
     await park(bare)
     assert await sweep(site, bare) == "ab"
+
+
+async def test_a_parked_rebuild_keeps_the_events_that_only_the_old_view_has(site, bare):
+    def handle(record, _):
+        if record.data.is_bad and is_changed:
+            raise ValueError("a bad event")
+
+    visits, is_changed = Projection("visits", bare, InMemory(list), attempts=1), False
+    visits.on(Visited)(handle)
+    await write(bare, a=Visited(), b=Visited(is_bad=True), c=Visited())
+    async with visits.running():
+        await reported(bare, 3)
+    is_changed = True
+    with pytest.raises(ProjectionParkedError):
+        await visits.rebuild()
+    assert await sweep(site, bare) == "bc"
 
 
 async def test_a_stream_is_cut_only_before_the_parked_event(site, bare):

@@ -68,12 +68,15 @@ class Page:
         head: the journal's highest position at that moment.
         is_id_unused: no stream of any kind had the requested id at that moment. A store need not set this; it saves
             the reader of an empty page a call of `stream`.
+        has_deletions: the journal had begun to delete replicated events at that moment; see `replica/deleting.py`. A
+            page of a plain stream need not say so.
     """
 
     run: Run
     through: int
     head: int
     is_id_unused: bool = False
+    has_deletions: bool = False
 
     @property
     def records(self) -> list[StoredRecord]:
@@ -223,6 +226,11 @@ class EventStore(Protocol):
     async def aclose(self) -> None:
         """Complete the accepted requests, then release all resources. A second call does nothing."""
         ...
+
+
+async def has_deletions(store: EventStore) -> bool:
+    """Return whether a journal has begun to delete replicated events. It takes one short read."""
+    return (await store.read_all(Selection(skip_removed=True), after=store.tail.position, limit=1)).has_deletions
 
 
 async def head_of(store: EventStore) -> int:

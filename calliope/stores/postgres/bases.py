@@ -7,14 +7,15 @@ publication. Every role already reads this table, and every writer of replicated
 """
 
 import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 
 from calliope.errors import CorruptRecordError
 from calliope.limits import POSITION_MAX
 from calliope.stores.postgres.additions import FORMAT_WITH_BASES
 from calliope.stores.postgres.client.rows import Connection, fetched, fetched_value, insert_statement, inserted
 from calliope.stores.record import BaseKey
-from calliope.stores.replica.bases import Bases, BaseStart, NewBases, unused_bases
+from calliope.stores.replica.bases import Bases, BaseStart, NewBases, thinned_bases, unused_bases
 from calliope.stores.replica.short_entries import SHORT_BODY
 from calliope.stores.versioned import LogEntry
 
@@ -33,6 +34,15 @@ _INSERT = insert_statement("replica_fact", "text", "bytea")
 # Readers of this format expect the tables of removals, which an old journal may lack: see `additions.py`.
 _MAY_ADD = "SELECT to_regclass('removed_start') IS NOT NULL AND has_table_privilege('replica_fact', 'INSERT')"
 _FIRST_ENTRY = "SELECT min(position) FROM log_entry WHERE kind = 'events'"
+_WITH_BASES = (  # NULL for a stream that has disappeared
+    "SELECT number, (SELECT coalesce(through, 0) FROM stream LEFT JOIN removed_start ON removed_start.stream = id"
+    " WHERE id = number) FROM (SELECT DISTINCT split_part(name, '/', 2)::bigint AS number FROM replica_fact"
+    " WHERE starts_with(name, %(prefix)s)) AS owners"
+)
+_SHORT_BODIES = (
+    "SELECT position, body FROM log_entry WHERE position > %(after)s AND substr(body, 1, 1) = %(start)s"
+    " ORDER BY position LIMIT 1024"
+)
 
 
 class _PostgresBaseRows:
@@ -73,15 +83,35 @@ def insert_bases(connection: Connection, new: NewBases) -> None:
 
 def delete_unused_bases(connection: Connection, stream: int, removed_through: int) -> None:
     """Delete the bases that a stream no longer needs, after its rows up to a sequence number were removed."""
-
-    def writers() -> list[bytes]:
-        rows = fetched(connection, "SELECT observed FROM stream_version WHERE stream = %(stream)s", {"stream": stream})
-        return [observed for (observed,) in rows]
-
     if starts := _starts(connection, stream, POSITION_MAX):
         first_entry = fetched_value(connection, _FIRST_ENTRY) or POSITION_MAX
-        if unused := [_name(*key[:2]) for key in unused_bases(starts, removed_through, first_entry, writers)]:
-            connection.execute("DELETE FROM replica_fact WHERE name = ANY (%s::text[])", (unused,))
+        _delete(connection, unused_bases(starts, removed_through, first_entry, partial(_writers, connection, stream)))
+
+
+def delete_thinned_bases(connection: Connection) -> None:
+    """Delete the bases that only deleted events had used."""
+    streams = [
+        (_starts(connection, stream, POSITION_MAX), through, partial(_writers, connection, stream))
+        for stream, through in fetched(connection, _WITH_BASES, {"prefix": BASE_FACTS})
+    ]
+
+    def short_bodies() -> Iterator[bytes]:
+        after = 0
+        while rows := fetched(connection, _SHORT_BODIES, {"start": SHORT_BODY, "after": after}):
+            yield from (body for _, body in rows)
+            after = rows[-1][0]
+
+    _delete(connection, thinned_bases(streams, short_bodies))
+
+
+def _writers(connection: Connection, stream: int) -> list[bytes]:
+    rows = fetched(connection, "SELECT observed FROM stream_version WHERE stream = %(stream)s", {"stream": stream})
+    return [observed for (observed,) in rows]
+
+
+def _delete(connection: Connection, keys: Sequence[BaseKey]) -> None:
+    if names := [_name(*key[:2]) for key in keys]:
+        connection.execute("DELETE FROM replica_fact WHERE name = ANY (%s::text[])", (names,))
 
 
 def entries_for_tail(bases: Bases, rows: list[tuple[int, LogEntry]], bytes_max: int) -> list[tuple[int, LogEntry]]:

@@ -37,7 +37,7 @@ _ROW_AT = (
 )
 _REPLICATED_AT = (  # see `decode_attributes`
     "SELECT 1 FROM event WHERE position = %(position)s AND substr(attributes, 1, 1)"
-    " IN (decode('95', 'hex'), decode('97', 'hex'))"
+    " IN (decode('95', 'hex'), decode('97', 'hex'), decode('98', 'hex'))"
 )
 
 

@@ -23,9 +23,10 @@ from zlib import crc32
 import msgspec
 
 from calliope.errors import CorruptRecordError
+from calliope.limits import POSITION_MAX
 from calliope.runtime.recent import Recent
 from calliope.stores.record import SHORT_ATTRIBUTES, BaseKey, Difference, ShortAttributes, decode_attributes
-from calliope.stores.replica.short_entries import SHORT_BODY, short_body, whole_body
+from calliope.stores.replica.short_entries import SHORT_BODY, bases_in, short_body, whole_body
 from calliope.stores.replica.stream_versions import decode_observed, encode_observed, raise_counters
 from calliope.stores.rows.event_rows import ATTRIBUTES, Row
 from calliope.stores.versioned import LogEntry, Versioned
@@ -136,7 +137,7 @@ class Bases:
     def read_ahead(self, rows: Iterable[Row]) -> None:
         """Read the bases of some event rows with one statement."""
         with suppress(ValueError):  # the reader of a damaged row reports it
-            short = [decode_attributes(row[ATTRIBUTES]) for row in rows if row[ATTRIBUTES][:1] == SHORT_ATTRIBUTES]
+            short = [decode_attributes(row[ATTRIBUTES]) for row in rows if row[ATTRIBUTES][:2] in SHORT_ATTRIBUTES]
             self._fetch([each.observed for each in short if isinstance(each, ShortAttributes)])
 
     # Writing, while the connection holds the journal's lock.
@@ -251,6 +252,31 @@ def unused_bases(
     except msgspec.DecodeError:
         return []  # a damaged row may name any base
     return sorted(unused - named)
+
+
+def thinned_bases(
+    streams: Iterable[tuple[Sequence[BaseStart], int | None, Callable[[], Iterable[bytes]]]],
+    short_bodies: Callable[[], Iterable[bytes]],
+) -> list[BaseKey]:
+    """Return the bases that deleted events have left. Entries leave the middle of the log, so it must be searched.
+
+    Args:
+        streams: for each stream with bases, the arguments of `unused_bases`. The number is None if it has disappeared.
+        short_bodies: returns the bodies of the entries with differences.
+    """
+    unused: dict[int, BaseKey] = {}  # by position: the key of a stream that has disappeared may have lost its number
+    for starts, through, writers in streams:
+        keys = (
+            [each.key for each in starts] if through is None else unused_bases(starts, through, POSITION_MAX, writers)
+        )
+        unused |= {key[1]: key for key in keys}
+    try:
+        for body in short_bodies() if unused else ():
+            for _, position, _ in bases_in(body):
+                unused.pop(position, None)
+    except ValueError:
+        return []  # a damaged entry may name any base
+    return sorted(unused.values())
 
 
 def _changed(difference: Difference) -> dict[str, int]:

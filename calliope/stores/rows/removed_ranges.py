@@ -1,9 +1,20 @@
 """`RemovedRanges`: tells gaps that removed events left from gaps that are damage."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 PositionRange = tuple[int, int]
 """The first and the last position of a range."""
+
+
+def joined_ranges(ranges: Iterable[PositionRange]) -> list[PositionRange]:
+    """Return ranges that do not overlap in order, with neighbours joined."""
+    joined: list[PositionRange] = []
+    for first, last in sorted(ranges):
+        if joined and joined[-1][1] + 1 == first:
+            joined[-1] = joined[-1][0], last
+        else:
+            joined.append((first, last))
+    return joined
 
 
 class RemovedRanges:

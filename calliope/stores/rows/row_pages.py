@@ -107,7 +107,7 @@ def rows_before_damage(rows: list[Row], reader: RowReader, after: int) -> list[R
 
 def has_differences(rows: list[Row]) -> bool:
     """Return whether any of these rows stores its version as a difference."""
-    return any(row[ATTRIBUTES][:1] == SHORT_ATTRIBUTES for row in rows)
+    return any(row[ATTRIBUTES][:2] in SHORT_ATTRIBUTES for row in rows)
 
 
 def decoded_run(rows: list[Row], reader: RowReader, limit: int) -> Run:

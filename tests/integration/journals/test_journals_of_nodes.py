@@ -55,7 +55,7 @@ async def test_the_first_node_begins_a_log_and_raises_the_format_of_an_earlier_r
     async def open_as_0_2_4(url):
         with monkeypatch.context() as earlier:
             earlier.setattr(sqlite_schema, "FORMAT_VERSION", 3)
-            earlier.setattr(postgres_schema, "FORMAT_WITH_BASES", 3)
+            earlier.setattr(postgres_schema, "FORMAT_WITH_DELETIONS", 3)
             earlier.setattr(nats_streams, "FORMAT_OF_NODE", 3)
             async with Journal.open(url) as journal:
                 return journal.store.vector

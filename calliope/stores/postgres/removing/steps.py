@@ -16,7 +16,7 @@ from calliope.stores.postgres.by_type import forget_empty_parts
 from calliope.stores.postgres.client.rows import Connection, fetched, insert_statement, inserted
 from calliope.stores.record import decode_attributes
 from calliope.stores.rows.removal import FoundStream, Progress, Removal
-from calliope.stores.rows.removed_ranges import PositionRange
+from calliope.stores.rows.removed_ranges import PositionRange, joined_ranges
 
 STEP_ROWS_MAX = 500
 """The maximum number of rows that one step deletes. Other writers wait for one step at most."""
@@ -118,13 +118,18 @@ def _delete_rows(connection: Connection, stream: int, after: int, through: int) 
         return None
     allow_removals(connection)
     _delete_ids_and_tags(connection, stream, rows)
-    beside = {"lasts": [row.first - 1 for row in rows], "firsts": [row.last + 1 for row in rows]}
-    neighbours = [(first, last) for first, last in fetched(connection, _TAKE_NEIGHBOURS, beside)]
-    ranges = _joined([(row.first, row.last) for row in rows] + neighbours)
+    note_removed(connection, [(row.first, row.last) for row in rows])
+    return rows[-1]
+
+
+def note_removed(connection: Connection, removed: Iterable[PositionRange]) -> None:
+    """Record at least one range of positions as removed, and delete the summaries that it makes useless."""
+    ranges = joined_ranges(removed)
+    beside = {"lasts": [first - 1 for first, _ in ranges], "firsts": [last + 1 for _, last in ranges]}
+    ranges = joined_ranges(ranges + [(first, last) for first, last in fetched(connection, _TAKE_NEIGHBOURS, beside)])
     inserted(connection, _INSERT_RANGES, ranges)
     connection.execute(_DELETE_SUMMARIES, tuple(map(list, zip(*ranges, strict=True))))
     forget_empty_parts(connection, ranges)
-    return rows[-1]
 
 
 def _delete_ids_and_tags(connection: Connection, stream: int, rows: Sequence[_Deleted]) -> None:
@@ -148,15 +153,3 @@ def _delete_stream(connection: Connection, stream: int) -> None:
     connection.execute("DELETE FROM stream WHERE id = %s", (stream,))
     # A writer that finds an unexpected highest stream number forgets the streams that it remembers.
     connection.execute("UPDATE journal SET streams = streams + 1")
-
-
-def _joined(ranges: Iterable[PositionRange]) -> list[PositionRange]:
-    joined: list[PositionRange] = []
-    for first, last in sorted(ranges):
-        if joined:
-            previous_first, previous_last = joined[-1]
-            if previous_last + 1 == first:
-                joined[-1] = previous_first, last
-                continue
-        joined.append((first, last))
-    return joined

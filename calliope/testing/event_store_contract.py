@@ -8,6 +8,7 @@ import pytest
 from calliope.stores.protocol import EventStore
 from calliope.stores.replica_store import ReplicaStore
 from calliope.testing.append_contract import AppendContract
+from calliope.testing.deletion_contract import DeletionContract, DurableDeletionContract
 from calliope.testing.durable_contract import DurableContract
 from calliope.testing.durable_replica_contract import DurableReplicaContract
 from calliope.testing.live_contract import LiveContract
@@ -78,3 +79,13 @@ class ReplicaStoreContract(ReplicaContract):
 
 class DurableReplicaStoreContract(DurableReplicaContract, ReplicaStoreContract):
     """Also tests that the data survives the process, and that several processes can replicate one journal."""
+
+
+class DeletingStoreContract(DeletionContract):
+    """Tests `Store.erase_replicated`, `raise_floor` and `thin_entries`; inherit from it and `ReplicaStoreContract`."""
+
+    pytestmark = pytest.mark.anyio
+
+
+class DurableDeletingStoreContract(DurableDeletionContract, DeletingStoreContract):
+    """Also tests that other processes learn of deleted replicated events; see `DurableEventStoreContract`."""

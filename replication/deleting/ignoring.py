@@ -11,6 +11,7 @@ from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
 from replication.core.settings import Settings
 from replication.deleting.blocks import blocks_in, is_block
+from replication.engine.arrivals import Arrivals
 
 _logger = logging.getLogger("calliope.replication")
 
@@ -38,18 +39,16 @@ async def obeys_deletions(store: Store, facts: Mapping[str, bytes], settings: Se
     raise ValueError(f"the node has not started, because it must carry out deletions (allow_deletions), and {reason}")
 
 
-class IgnoredDeletions:
-    """Takes the place of `Deletions` in the engine. It stores all entries, and reports the first deletion of a run."""
-
-    has_begun = False
+class IgnoredDeletions(Arrivals):
+    """Stores all entries, and reports the first deletion that arrives in a run."""
 
     def __init__(self, store: ReplicaStore) -> None:
-        self._store = store
+        super().__init__(store)
         self._has_reported = False
 
     async def receive(self, entries: Sequence[LogEntry], snapshot: VersionVector | None) -> None:
         """Store entries of other replicas."""
-        await self._store.receive(entries, snapshot=snapshot)
+        await super().receive(entries, snapshot)
         if not self._has_reported and any(map(blocks_in, entries)):
             self._report()
 
@@ -57,9 +56,6 @@ class IgnoredDeletions:
         """Look at a part of a snapshot."""
         if not self._has_reported and any(is_block(state.key) for state in states):
             self._report()
-
-    async def before_installing(self, cut: VersionVector) -> None:
-        """Do nothing."""
 
     def _report(self) -> None:
         self._has_reported = True

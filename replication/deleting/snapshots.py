@@ -16,7 +16,7 @@ from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
 from replication.deleting.blocks import Block, Span, block_at, key_of, last_entries, places_through, start_of
 from replication.deleting.rows import Rows
-from replication.deleting.thinning import Log
+from replication.engine.engine import Engine
 from replication.keys.key_space import KeySpace
 
 _logger = logging.getLogger("calliope.replication")
@@ -61,12 +61,12 @@ class SnapshotDeletions:
             kept.append(rest)
         return kept
 
-    async def finish(self, log: Log) -> None:
+    async def finish(self, engine: Engine) -> None:
         """Carry out all deletions, when all entries are stored."""
         await self._start()
         if self._rows.changing:
             _, places = await self._rows.news()
-            await log.raise_floor(VersionVector(last_entries(places.items())))  # these entries may have come thinned
+            await engine.raise_floor(VersionVector(last_entries(places.items())))  # these entries may have come thinned
             await self._rows.remove()
 
     async def note_missed(self, keys: Iterable[str]) -> None:

@@ -18,8 +18,10 @@ from calliope.stores.replica.log_batch import ReplicatedAppend
 from calliope.stores.replica.stream_versions import LONG
 from calliope.stores.replica_store import Writing
 from calliope.stores.versioned import LogEntry, log_entry
+from calliope.testing.deletion_contract import erase
 from calliope.testing.log_entries import NOTHING, events, operations, whole_log
 from calliope.testing.requests import append_of, writing_of
+from crdts import VersionVector
 
 COUNT = 40
 
@@ -70,6 +72,31 @@ class LongVersionsContract:
         if entries:
             await store.remove_event_entries(0, ArchivedLog("archive", entries, {"rome~1": entries}, entries))
         await store.remove_replicated_events("s", through=rows)
+
+    async def test_deleted_events_leave_their_bases_until_the_log_is_thinned(self, filled: Path):
+        async with self.opened(filled) as store:
+            records, entries = (await store.read_stream("s", after=0, limit=COUNT)).records, await whole_log(store)
+            await erase(store, *records[:20])
+            await store.thin_entries([(each, None) for each in entries[:12]])
+            assert self.column(filled, self.BASES) == [9, 17, 25, 33]
+            assert (await store.read_stream("s", after=20, limit=COUNT)).records == records[20:]
+            await erase(store, *records[20:])
+            await store.receive([entry(COUNT + 1, stream_id="t")])  # on SQLite, it can get the number of that stream
+            await store.thin_entries([(each, None) for each in entries[12:-1]])
+            assert await whole_log(store) == [entries[-1], entry(COUNT + 1, stream_id="t")]
+            await store.thin_entries([(entries[-1], None)])
+        assert (self.column(filled, self.BASES), self.column(filled, self.FORMAT)) == ([COUNT + 3], [6])
+        self.check_damages(filled, 0)
+
+    async def test_a_long_version_keeps_whether_it_is_concurrent_after_a_deletion(self, tmp_path: Path):
+        async with self.opened(tmp_path) as store:
+            await store.erase_replicated(())
+            concurrent = log_entry("oslo~1", 1, "events", [events(writer="oslo")])
+            await store.receive([entry(5), concurrent, entry(6)], snapshot=VersionVector({"rome~1": 5}))
+        async with self.opened(tmp_path) as store:
+            records = (await store.read_stream("s", after=4, limit=9)).records
+        assert [each.attributes.is_concurrent for each in records] == [False, True, True]
+        assert self.column(tmp_path, self.BASES) == [1]
 
     @pytest.mark.parametrize(
         ("writers", "form", "is_cut"),

@@ -4,6 +4,7 @@ from calliope.stores.memory import MemoryStore
 from calliope.stores.replica_store import StoredState
 from calliope.testing import (
     ConditionalStoreContract,
+    DeletingStoreContract,
     EventStoreContract,
     RemovingStoreContract,
     ReplicaStoreContract,
@@ -16,6 +17,7 @@ class TestMemoryStore(
     EventStoreContract,
     RemovingStoreContract,
     ReplicaStoreContract,
+    DeletingStoreContract,
     SearchingStoreContract,
     ConditionalStoreContract,
     DeletesStates,

@@ -12,6 +12,7 @@ from calliope.stores.postgres.writing.transactions import Transactions
 from calliope.stores.record import Selection
 from calliope.testing import (
     ConditionalStoreContract,
+    DurableDeletingStoreContract,
     DurableEventStoreContract,
     DurableRemovingStoreContract,
     DurableReplicaStoreContract,
@@ -44,6 +45,7 @@ class TestPostgresStore(
     DurableEventStoreContract,
     DurableRemovingStoreContract,
     DurableReplicaStoreContract,
+    DurableDeletingStoreContract,
     SearchingStoreContract,
     ConditionalStoreContract,
     DurablyDeletesStates,

@@ -7,6 +7,7 @@ import pytest
 from calliope.stores.sqlite import SqliteStore
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.testing import (
+    DurableDeletingStoreContract,
     DurableEventStoreContract,
     DurableReplicaStoreContract,
 )
@@ -16,7 +17,7 @@ from tests.contract.sqlite_store import SqliteStoreContract
 from tests.helpers.event_loops import trio_only_in_soak
 
 
-class TestSqliteStore(SqliteStoreContract):
+class TestSqliteStore(SqliteStoreContract, DurableDeletingStoreContract):
     pass
 
 

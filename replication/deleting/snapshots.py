@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 
 from calliope.journal import Journal
+from calliope.retention.everywhere.deleted_rows import note_missed
 from calliope.retention.ledger import MISSED, Gap
-from calliope.retention.replicated.deleted_rows import note_missed
 from calliope.stores.versioned import LogEntry
 from crdts import VersionVector
 from replication.deleting.blocks import Block, Span, block_at, key_of, last_entries, places_through, start_of

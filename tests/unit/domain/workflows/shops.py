@@ -30,6 +30,11 @@ class Vote:
     choice: int
 
 
+@dataclass
+class Progress:
+    done: int
+
+
 class SoldOut(Rejection):
     pass
 
@@ -59,6 +64,17 @@ async def single(run: WorkflowRun, what: str) -> str:
 
 async def family(run: WorkflowRun, items: list[str]) -> list[str]:
     return list(await run.gather(*[run.child(order, each) for each in items]))
+
+
+async def billing(run: WorkflowRun, items: list[str]) -> None:
+    done = []
+
+    async def bill(item: str) -> None:
+        done.append(await run.child(single, item, id=f"{run.id} {item}"))
+        run.report(Progress(len(done)))
+
+    if run.patched("by children"):
+        await run.gather(*map(bill, items), limit=1)
 
 
 def shop_on(journal, *more, **options) -> Workflows:

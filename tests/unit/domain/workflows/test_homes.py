@@ -12,7 +12,18 @@ from replication import Node, Settings
 from replication.testing import check_application
 from replication.transports.memory import MemoryNetwork
 from tests.helpers.waiting import until
-from tests.unit.domain.workflows.shops import Packed, do, effects, held, order, reaches, shop_on, single
+from tests.unit.domain.workflows.shops import (
+    Packed,
+    Progress,
+    billing,
+    do,
+    effects,
+    held,
+    order,
+    reaches,
+    shop_on,
+    single,
+)
 
 QUICK = Settings(gossip_interval_seconds=0.05)
 
@@ -111,6 +122,43 @@ class TestTwoSites:
             assert effects == ["first"]
             await heal(network, a, b)
             await shop.result("1")
+
+    async def test_another_site_follows_the_reports_of_a_run_with_limits_and_a_patch(self, sites):
+        _, a, b = sites
+        home, away = (shop_on(each.journal, billing, home="a", limits={"single": 1}) for each in (a, b))
+        async with home.running():
+            await away.start("1", billing, ["x", "y"], person="ada")
+
+            assert await away.reports("1", Progress).run_collect() == [Progress(1), Progress(2)]
+            assert await away.progress("1", Progress) == Progress(2)
+
+    async def test_a_child_keeps_its_id_against_an_earlier_start_at_a_site_that_was_cut_off(self, sites):
+        network, a, b = sites
+        network.cut("a", "b")
+        await shop_on(b.journal, home="a").start("1 x", single, "of the other site")
+        async with (home := shop_on(a.journal, billing, home="a", limits={"single": 1})).running():
+            held.add("blocker")
+            await home.start("blocker", single, "blocker")
+            await home.start("1", billing, ["x"])
+            await reaches(home, "1", "waiting")
+            await heal(network, b, a)
+            held.clear()
+
+            await home.result("1")
+        assert effects == ["blocker", "x"]
+
+    async def test_a_start_that_arrives_from_another_site_during_a_step_does_not_repeat_it(self, sites):
+        network, a, b = sites
+        network.cut("a", "b")
+        held.add("pay")
+        async with (home := shop_on(a.journal, home="a")).running():
+            for each in (shop_on(b.journal, home="a"), home):
+                await each.start("1", single, "pay")
+            await until(lambda: effects)
+            await heal(network, b, a)
+            held.clear()
+
+            assert (await home.result("1"), effects) == ("pay done", ["pay"])
 
     async def test_a_cluster_needs_a_home_and_a_workflow_from_before_it_goes_on(self, sites):
         _, a, b = sites

@@ -69,6 +69,7 @@ ROWS = [
     Row("crowd/records", crowds.record_crowd, None, (50, 500)),
     Row("crowd/timers", crowds.timer_crowd, SMALL, (100, 2_000)),
     Row("crowd/workflows", workflows.workflow_crowd, SMALL, (100, 2_000)),
+    Row("crowd/workflows behind a limit", workflows.workflow_line, SMALL, (100, 2_000)),
     Row("crowd/viewers", viewers.board_viewers, (1, 50), (1, 50), {"move a card": 4.0}),  # each has a socket
     Row("stored/prefixes", stored.prefixes, (100, 2_000), LARGE),
     Row("stored/streams", stored.stored_streams, None, LARGE),
@@ -86,6 +87,7 @@ ROWS = [
     # With 2,000, a batch of work that is done only once in thousands of events would fall among the measured calls.
     Row("stored/open workflows", partial(workflows.stored_workflows, True), None, (200, 2_600), READS_ALL),
     Row("value/workflow", workflows.long_workflow, SMALL, (100, 5_000)),
+    Row("value/workflow's children", workflows.wide_workflow, SMALL, (100, 2_000)),
     Row("value/ORMap", partial(values.large_value, ORMap, values.count_in), (50, 500), (100, 10_000)),
     Row("value/LWWMap", partial(values.large_value, LWWMap, values.assign_in), (50, 1_000), (100, 10_000)),
     Row("value/typed elements", values.followed_typed_elements, (70, 280), (100, 2_000)),

@@ -1,4 +1,4 @@
-"""Stories about workflows: ended and waiting ones, a long one, and a crowd."""
+"""Stories about workflows: ended and waiting ones, a long one, a crowd, a fan-out, and a line behind a limit."""
 
 from calliope.domain import WorkflowRun, Workflows
 from tests.growth.bench import quiet
@@ -13,13 +13,20 @@ async def counting(run: WorkflowRun, steps: int, waits: bool) -> int:
     number = 0
     while number < steps:
         number = await run.step(add_one, number)
+        run.report(Added(number))
     if waits:
         await run.receive(Added)
     return number
 
 
-async def worker_in(bench):
-    workflows = Workflows(await bench.enter(bench.journal()), "counting", {"counting": counting})
+async def fanning_out(run: WorkflowRun, count: int, limit: int | None) -> None:
+    children = [run.child(counting, 0, False, id=f"{run.id} {number}") for number in range(count)]
+    await run.gather(*children, limit=limit)
+
+
+async def worker_in(bench, **options):
+    functions = {"counting": counting, "fanning out": fanning_out}
+    workflows = Workflows(await bench.enter(bench.journal()), "counting", functions, **options)
     await bench.enter(workflows.running())
     return workflows
 
@@ -45,7 +52,24 @@ async def long_workflow(bench, size):
     with bench.counting("step", size):
         await workflows.execute("long", counting, size, False)
     await bench.each("result", lambda _: workflows.result("long"))
+    await bench.each("progress", lambda _: workflows.progress("long", Added))
+    with bench.counting("reports", size):
+        await workflows.reports("long", Added).run_collect()
     await bench.each("all", lambda _: workflows.all().run_collect())
+
+
+async def wide_workflow(bench, size):
+    workflows = await worker_in(bench)
+    for name, limit in (("child", None), ("child with a limit", 10)):
+        with bench.counting(name, size):
+            await workflows.execute(name, fanning_out, size, limit)
+    with bench.counting("all(parent)", size):
+        await workflows.all(parent="child").run_collect()
+
+
+async def workflow_line(bench, size):
+    workflows = await worker_in(bench, limits={"counting": 5})
+    await bench.crowd("execute", lambda number: workflows.execute(str(number), counting, 1, False), size)
 
 
 async def workflow_crowd(bench, size):

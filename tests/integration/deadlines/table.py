@@ -16,7 +16,7 @@ from replication.operation.sync_status import LAST_SYNCED
 from replication.transports.memory import MemoryNetwork
 from tests.helpers.waiting import until
 from tests.integration.deadlines.outages import Row, Trial
-from tests.unit.domain.workflows.shops import Packed, order, reaches, shop_on
+from tests.unit.domain.workflows.shops import Packed, Progress, billing, order, reaches, shop_on
 from tests.unit.personal.people import ADA, Registered
 
 ROWS: list[Row] = []
@@ -179,6 +179,17 @@ of_workflow("start", BOTH, lambda shop, person: shop.start("2", order, "desk", p
 of_workflow("signal", BOTH, lambda shop, _: shop.signal("1", Packed(), signal_id=ONCE), "succeeded")
 of_workflow("cancel", "journal", lambda shop, _: shop.cancel("1"), "cancelled")
 of_workflow("status", BOTH, lambda shop, _: shop.all().run_collect(), "waiting")
+of_workflow("children", "journal", lambda shop, _: shop.all(parent="1").run_collect(), "waiting")
+of_workflow("progress", BOTH, lambda shop, _: shop.progress("1", Progress), "waiting")
+
+
+@row("reports of a workflow", BOTH)
+async def _(trial: Trial) -> None:
+    async with trial.journal() as journal:
+        await (shop := shop_on(journal, billing)).start("1", billing, ["lamp"], person=trial.keys and "ada")
+        await trial.cancelled(shop.reports("1", Progress).run_collect)
+        async with shop.running():
+            assert await shop.reports("1", Progress).run_collect() == [Progress(1)]
 
 
 @row("result of a workflow", BOTH)

@@ -2,6 +2,7 @@ import pytest
 
 from calliope import Journal
 from tests.helpers import nats
+from tests.unit.domain.workflows.desks import unclosed
 from tests.unit.domain.workflows.shops import effects, held, new_url
 
 
@@ -27,3 +28,10 @@ async def journal(url, anyio_backend):
 def _without_earlier_effects():
     effects.clear()
     held.clear()
+
+
+@pytest.fixture(autouse=True)
+def _closing_desks():
+    yield
+    while unclosed:
+        unclosed.pop().close()

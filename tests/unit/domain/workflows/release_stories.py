@@ -13,7 +13,7 @@ from calliope.domain import WorkflowCancelled, WorkflowRun
 from calliope.domain.workflows.core.retries import Failure
 from calliope.domain.workflows.events import Ended, Released, Requested, Resolved
 from calliope.domain.workflows.values.stored import unpacked
-from tests.unit.domain.workflows.desks import Desk
+from tests.unit.domain.workflows.desks import Desk, unclosed
 from tests.unit.domain.workflows.shops import Packed, do
 
 WIDTH, STEPS_AT_ONCE, WILD_SHIFTS, SHIFTS_MAX = 9, 4, 12, 30
@@ -99,7 +99,7 @@ class Story:
                     self._advance(at)
                 self._note(at)
             stream = at.stream
-            at.replay.close()
+            unclosed.pop().close()
             if isinstance(at.leaving, Ended):
                 return [*self._faults, *self._judged(at)]
         return [f"it has not ended: {at.leaving}"]

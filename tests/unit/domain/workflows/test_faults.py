@@ -18,7 +18,7 @@ from calliope.runtime.tracing import Recording
 from calliope.synchronous import SyncJournal
 from calliope.telemetry import Telemetry
 from calliope.testing import ManualClock
-from tests.data.stored import write_workflows
+from tests.data.stored import write_workflow_marks, write_workflows
 from tests.helpers.samples import for_each_sample
 from tests.helpers.waiting import until
 from tests.unit.domain.away import AwayStore, journal_on
@@ -269,3 +269,18 @@ async def test_stored_workflows_go_on(sample, tmp_path):
 
                 assert await shop.result(each) == write_workflows.RESULT
     assert write_workflows.take_calls() == ["price", "price"]  # only the parked step, and its child's
+
+
+@for_each_sample("workflow-marks-1.tar.gz")
+async def test_stored_workflows_with_marks_go_on_and_keep_the_ids_of_their_steps(sample, tmp_path):
+    shutil.unpack_archive(sample, tmp_path, filter="data")
+    begun = dict(map(str.split, (tmp_path / "step-ids.txt").read_text().splitlines()))
+    (calls := write_workflow_marks.calls).clear()
+    async with Journal.open(tmp_path / "shop.db", keys=tmp_path / "keys.db") as journal:
+        shop = write_workflow_marks.shop_on(journal)
+        assert (await shop.progress("run", write_workflow_marks.Billed)).count == 1
+        assert [each.id async for each in shop.all(parent="run")] == ["run ada", "run alan", "run grace"]
+        async with shop.running():
+            assert await shop.result("run") == [15, 16, 17, 18]
+
+    assert sorted(calls) == [("alan", begun["alan"]), ("edsger", dict(calls)["edsger"]), ("grace", begun["grace"])]

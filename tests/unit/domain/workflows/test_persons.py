@@ -54,7 +54,7 @@ async def load(customer_id: str) -> list[Customer]:
 
 
 async def block(customer: Customer) -> None:
-    (error := Blocked()).customer = customer
+    (error := Blocked("blocked")).customer = customer
     raise error
 
 

@@ -36,7 +36,7 @@ class Billed:
     count: int
 
 
-class Declined(Rejection):
+class OverLimit(Rejection):
     __slots__ = ("code",)
 
 
@@ -48,7 +48,7 @@ async def charge(customer: Customer) -> None:
     calls.append((customer.id, current_step_id()))
     if customer.id in _hanging:
         await asyncio.Event().wait()
-    (error := Declined("no")).code = len(customer.email)
+    (error := OverLimit("no")).code = len(customer.email)
     raise error
 
 
@@ -63,8 +63,8 @@ def billing_with(limit: int):
         async def bill(person: str) -> None:
             try:
                 await run.child(invoice, person, id=f"run {person}", person=person)
-            except Declined as declined:
-                codes.append(declined.code)
+            except OverLimit as refusal:
+                codes.append(refusal.code)
             run.report(Billed(len(codes)))
 
         if run.patched("by children") and run.patched("with ids", retired=True):
@@ -83,7 +83,8 @@ async def write(folder: Path) -> None:
     async with Journal.open(folder / "shop.db", keys=folder / "keys.db") as journal:
         await shop_on(journal).start("run", "billing", person="accountant")
         for limit in (1, 2):
-            async with shop_on(journal, limit).running():
+            async with (shop := shop_on(journal, limit)).running():
+                await shop.signal("run", Billed(0))  # the worker loads it, and stores its limit
                 await asyncio.sleep(3)
     (folder / "step-ids.txt").write_text("".join(f"{person} {key}\n" for person, key in dict(calls).items()))
 

@@ -79,9 +79,10 @@ def test_a_frozen_hub_has_its_page_and_refuses_a_backup_that_would_lack_files(fr
 
 
 def test_a_frozen_program_shares_snapshots_with_its_source_and_notices_a_corrected_evolve(tmp_path):
-    run(tmp_path, sys.executable, "-m", "PyInstaller", bank.__file__)
+    shutil.copy(bank.__file__, tmp_path)  # the modules beside it would hide libraries
+    run(tmp_path, sys.executable, "-m", "PyInstaller", "bank.py")
     program = tmp_path / "dist/bank/bank"
-    run(tmp_path, sys.executable, "-P", bank.__file__, "0", "book")
+    run(tmp_path, sys.executable, "bank.py", "0", "book")
     assert run(tmp_path, program, "0", "load", "book").stdout == bank.printed(600)
     assert run(tmp_path, program, "0", "load").stdout == bank.printed(1200)
     assert run(tmp_path, program, "30", "load").stdout == bank.printed(840, 12)

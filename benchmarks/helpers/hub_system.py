@@ -12,6 +12,8 @@ from calliope import Journal
 from replication.spaces import Registry
 from replication.transports.websocket import WebSocketTransport
 
+_STAYING_OPEN = "--idle-seconds", "3600"  # while other servers take their turns
+
 
 class HubSystem:
     """`calliope hub serve`. Its registry is in the folder `hub`."""
@@ -22,7 +24,7 @@ class HubSystem:
     _tls_client: ssl.SSLContext | None = None
 
     def arguments(self, folder: Path) -> list[str]:
-        return ["-m", "replication.cli", "hub", "serve", *_folders(folder)]
+        return ["-m", "replication.cli", "hub", "serve", *_folders(folder), *_STAYING_OPEN]
 
     async def devices(self, folder: Path, tenants: Sequence[str], writes_max: int) -> list[LightDevice]:
         log, devices = await prepared_log(writes_max), []
@@ -40,6 +42,17 @@ class HubSystem:
         async with Registry.open(folder / "hub") as registry:
             files = {space.name: space.journal for space in await registry.spaces()}
         return [await _stored_count(files[tenant]) for tenant in tenants]
+
+
+class CountedHubSystem(HubSystem):
+    """The same hub, which also counts its syncs, statements and other calls. That makes it slower."""
+
+    def arguments(self, folder: Path) -> list[str]:
+        program = Path(__file__).with_name("counted_hub.py")
+        return ["-P", str(program), str(self.counts_file(folder)), *super().arguments(folder)[2:]]
+
+    def counts_file(self, folder: Path) -> Path:
+        return folder / "counts.json"
 
 
 class TlsHubSystem(HubSystem):

@@ -61,14 +61,20 @@ class ServerProcess:
 
     Use it as a context manager, which kills the process at the end.
 
+    Args:
+        arguments: those of Python.
+        cores: where it may run.
+        checkout: its current folder, and so the code that `-m` finds; None: that of this process.
+
     Attributes:
         address: where it listens. It stays the same after a restart.
     """
 
-    def __init__(self, arguments: Sequence[str], cores: frozenset[int]) -> None:
+    def __init__(self, arguments: Sequence[str], cores: frozenset[int], checkout: Path | None = None) -> None:
         self.address = ""
         self._exits = ExitStack()
-        self._arguments, self._cores = arguments, cores
+        self._arguments, self._cores, self._checkout = arguments, cores, checkout
+        self._final_cpu_seconds = 0.0
         self._process: subprocess.Popen[str] | None = None
 
     def __enter__(self) -> Self:
@@ -92,14 +98,17 @@ class ServerProcess:
         # An installed server has its bytecode. Without it, each start takes twice as long.
         environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
         with running_on(self._cores):
-            self._process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment)
+            self._process = subprocess.Popen(
+                command, stdout=subprocess.PIPE, text=True, env=environment, cwd=self._checkout
+            )
         return self._process
 
     async def stop(self) -> None:
         """Ask the server to stop, and wait for its end."""
         assert self._process is not None
-        self._process.send_signal(signal.SIGTERM)
-        await asyncio.to_thread(self._process.wait, PATIENCE_SECONDS)
+        os.kill(self._process.pid, signal.SIGTERM)
+        *_, usage = await asyncio.wait_for(asyncio.to_thread(os.wait4, self._process.pid, 0), PATIENCE_SECONDS)
+        self._final_cpu_seconds = usage.ru_utime + usage.ru_stime
         self.kill()
 
     def kill(self) -> None:
@@ -110,12 +119,18 @@ class ServerProcess:
             self._process = None
 
     @property
+    def is_running(self) -> bool:
+        return self._process is not None
+
+    @property
     def process_id(self) -> int:
         assert self._process is not None
         return self._process.pid
 
     def cpu_seconds(self) -> float:
         """Return the CPU time since the last start, of all threads and with that of the kernel."""
+        if not self.is_running:
+            return self._final_cpu_seconds
         clock = ctypes.c_int()  # /proc counts only hundredths of a second
         if error := ctypes.CDLL(None).clock_getcpuclockid(self.process_id, ctypes.byref(clock)):
             raise OSError(error, "the server has ended")

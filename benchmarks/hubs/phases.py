@@ -1,4 +1,4 @@
-"""The workloads that each server gets, one after another on the same files."""
+"""New devices, restarts and a kill: what each server gets by itself, one after another on the same files."""
 
 import asyncio
 import time
@@ -50,16 +50,20 @@ class Plan:
 
     @property
     def idle_seconds(self) -> float:
-        return self.rounds * self.pause_seconds / 2
+        return self.rounds * self.pause_seconds * 2 / 3
+
+    def settling_seconds(self, *, has_written_again: bool) -> float:
+        """Return the time before the idle phase. A hub folds small writes after 15 s, except its first ones."""
+        return self.pause_seconds * (3.4 if has_written_again else 1)
 
     @property
     def restart_rounds(self) -> int:
-        return ceil(self.rounds * 5 / 4)
+        return ceil(self.rounds * 5 / 3)
 
     @property
     def writes_max(self) -> int:
         rush = RUSH_WRITES_MAX if self.has_rush else 0
-        return 1 + BACKLOG + self.rounds + self.busy_writes + self.restart_rounds + rush + KILL_WRITES_MAX
+        return 2 + 2 * BACKLOG + self.rounds + self.busy_writes + self.restart_rounds + rush + KILL_WRITES_MAX
 
     def shortened(self) -> Self:
         """Return the plan for a server without upkeep, whose figures do not depend on the length of a phase."""
@@ -89,12 +93,10 @@ class Result:
 
     Attributes:
         costs: by the name of the phase.
-        mebibytes: its memory while the devices were idle.
         lost: how many confirmed writes its files lacked after a kill.
     """
 
     costs: dict[str, Cost] = field(default_factory=dict)
-    mebibytes: float = 0.0
     restart: Restart | None = None
     lost: int = 0
 
@@ -110,14 +112,8 @@ async def measure_all(system: System, cores: Cores, plan: Plan, folder: Path) ->
             await phases.restart_offline()
             result.costs["rush"] = await phases.rush()
         await phases.restart_offline()
-        async with phases.arrival(BACKLOG) as result.costs["returning"]:
-            # A hub folds a few small writes into its states only after 15 s, except at its first checkpoint.
-            # So the idle phase follows an opening, and the steady phase follows other steady writes.
-            result.costs["idle"] = await phases.idle()
-            result.mebibytes = phases.server.mebibytes()
-            result.costs["busy"] = await phases.busy()
+        async with phases.arrival(BACKLOG):
             result.restart = await phases.restart_under_load()
-            result.costs["steady"] = await phases.steady()
             await phases.kill_while_busy()
     stored = await system.stored_counts(folder, tenants)
     result.lost = sum(max(0, len(each.confirmed_at) - held) for each, held in zip(phases.devices, stored, strict=True))
@@ -148,14 +144,14 @@ async def write_steadily(devices: Sequence[Device], pause_seconds: float, is_ove
         if is_over(number):
             break
         await devices[number % len(devices)].write()
-    await _for_each(devices, Device.until_confirmed)
+    await for_each(devices, Device.until_confirmed)
 
 
-async def _for_each(devices: Sequence[Device], work: Callable[[Device], Awaitable[None]]) -> None:
+async def for_each(devices: Sequence[Device], work: Callable[[Device], Awaitable[None]]) -> None:
     await asyncio.wait_for(asyncio.gather(*map(work, devices)), PATIENCE_SECONDS)
 
 
-async def _write_and_wait(device: Device) -> None:
+async def write_and_wait(device: Device) -> None:
     await device.write()
     await device.until_confirmed()
 
@@ -169,10 +165,10 @@ class _Phases:
     @asynccontextmanager
     async def arrival(self, backlog: int) -> AsyncIterator[Cost]:
         """Connect all devices at once, each with unsent writes. Yield the cost of a device, and stay connected."""
-        await _for_each(self.devices, lambda device: device.write(backlog))
+        await for_each(self.devices, lambda device: device.write(backlog))
         meter = Meter(self.server, self.devices)
         async with connected(self.devices, self.server.address):
-            await _for_each(self.devices, Device.until_confirmed)
+            await for_each(self.devices, Device.until_confirmed)
             yield await meter.cost(len(self.devices), self.plan.quiet)
 
     async def restart_offline(self) -> None:
@@ -186,39 +182,26 @@ class _Phases:
 
         async def write(device: Device) -> None:
             for _ in range(RUSH_WRITES_MAX):
-                await _write_and_wait(device)
+                await write_and_wait(device)
                 waiting.discard(device)
                 if not waiting:
                     return
 
         meter = Meter(self.server, self.devices)
         async with connected(self.devices, self.server.address):
-            await _for_each(self.devices, write)
+            await for_each(self.devices, write)
             return await meter.cost(len(self.devices), self.plan.quiet)
-
-    async def steady(self) -> Cost:
-        """Return the cost of a write, with all upkeep between the writes."""
-        meter, total = Meter(self.server, self.devices), self.plan.rounds * len(self.devices)
-        await write_steadily(self.devices, self.plan.pause_seconds, lambda made: made == total)
-        return await meter.cost(total)
 
     async def busy(self) -> Cost:
         """Return the cost of a write, if each device writes as soon as its last write is confirmed."""
 
         async def write(device: Device) -> None:
             for _ in range(self.plan.busy_writes):
-                await _write_and_wait(device)
+                await write_and_wait(device)
 
         meter = Meter(self.server, self.devices)
-        await _for_each(self.devices, write)
+        await for_each(self.devices, write)
         return await meter.cost(self.plan.busy_writes * len(self.devices), self.plan.quiet)
-
-    async def idle(self) -> Cost:
-        """Return the cost of a connected device for a second."""
-        await asyncio.sleep(self.plan.idle_seconds / 2)  # the gossip about the last writes ends
-        meter = Meter(self.server, self.devices)
-        await asyncio.sleep(self.plan.idle_seconds)
-        return await meter.cost((time.monotonic() - meter.began) * len(self.devices))
 
     async def restart_under_load(self) -> Restart:
         """Stop and start the server while the devices write steadily. They dial again by themselves."""
@@ -236,16 +219,16 @@ class _Phases:
 
         async def write(device: Device) -> None:
             for _ in range(KILL_WRITES_MAX - KILL_WRITES):
-                await _write_and_wait(device)
+                await write_and_wait(device)
 
         async def write_first(device: Device) -> None:
             for _ in range(KILL_WRITES):
-                await _write_and_wait(device)
+                await write_and_wait(device)
             writers.append(tasks.create_task(write(device)))
 
         writers: list[asyncio.Task[None]] = []
         async with asyncio.TaskGroup() as tasks:
-            await _for_each(self.devices, write_first)
+            await for_each(self.devices, write_first)
             self.server.kill()
             for writer in writers:
                 writer.cancel()

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from benchmarks.helpers.sync_systems import System
 from benchmarks.hubs.costs import Cost, Write
 from benchmarks.hubs.phases import BACKLOG, Plan, Restart, Result
+from benchmarks.hubs.side_by_side import Outcome
 
 LONG_WAIT_SECONDS = 1.0
 
@@ -23,44 +24,67 @@ class Run(NamedTuple):
         return self.system.name + (", pinned" if self.is_pinned else "")
 
 
-def comparison(runs: Sequence[Run], plan: Plan) -> str:
-    """Return the tables of all servers. Ratios refer to the first."""
-    phases = {
-        "new": "a new device",
-        "returning": f"a returning device with {BACKLOG} writes",
-        "steady": f"a write every {plan.pause_seconds:g} s",
-        "busy": "a busy write",
+def side_by_side(outcomes: Sequence[Outcome], plan: Plan) -> str:
+    """Return the tables with a column for each server. A ratio is the first server's figure, divided by this one."""
+    cpu = {
+        "closed": f"a device that returns with {BACKLOG} writes after a restart",
+        "open": "the same, without a restart",
+        "steady": f"a write, if each device writes every {plan.pause_seconds:g} s",
+        "busy": "a write, if all write without a pause",
         "idle": "an idle device, each second",
+        "stop": "a stop, for each tenant",
     }
-    first = runs[0].result.costs
+    times = {
+        "closed": "all devices return after a restart, and are served after",
+        "busy": f"{plan.tenants * plan.busy_writes:,} writes without a pause take",
+        "stop": "a stop takes",
+    }
+    names, phases = [each.entrant.name for each in outcomes], [name for name in cpu if name in outcomes[0].figures]
+
+    def row(label: str, seconds: Iterable[float]) -> list[str]:
+        first, *others = seconds
+        return [label, _time(first), *(_time(each) + (f" ({first / each:.2f})" if each else "") for each in others)]
+
+    tables = [
+        _table(
+            f"{plan.tenants:,} tenants with one device each. In brackets: the first column, divided by this.",
+            ["the server's CPU time for", *names],
+            [row(cpu[name], (each.figures[name].cpu_seconds for each in outcomes)) for name in phases],
+        ),
+        _table(
+            "Times and memory:",
+            ["", *names],
+            [
+                *(row(times[n], (each.figures[n].seconds for each in outcomes)) for n in phases if n in times),
+                ["memory while all tenants are open", *(f"{each.mebibytes:.0f} MiB" for each in outcomes)],
+                ["confirmed writes lost at the stop", *(f"{each.lost:,}" for each in outcomes)],
+            ],
+        ),
+    ]
+    for each in outcomes:
+        if labels := sorted({label for figure in each.figures.values() for label in figure.counts}):
+            rows = [[label, *(_figure(each.figures[n].counts.get(label, 0)) for n in phases)] for label in labels]
+            tables.append(_table(f"Counts of the {each.entrant.name}, in the units of CPU time:", ["", *phases], rows))
+    return "\n\n".join(tables)
+
+
+def restarts(runs: Sequence[Run], plan: Plan) -> str:
+    """Return the tables of new devices, restarts and kills."""
 
     def table(title: str, headings: Iterable[str], cells: Callable[[Run], Iterable[str]]) -> str:
         return _table(title, ["", *headings], [[run.name, *cells(run)] for run in runs])
 
-    def server_cpu(run: Run) -> list[str]:
-        return [_with_ratio(1000 * run.result.costs[name].server, 1000 * first[name].server) for name in phases]
-
-    def devices_cpu(run: Run) -> list[str]:
-        return [_figure(1000 * run.result.costs[name].devices) for name in phases]
-
-    def speed(run: Run) -> list[str]:
-        new, returning, steady, busy = (run.result.costs[name] for name in ("new", "returning", "steady", "busy"))
-        rate = _with_ratio(_rate(busy), _rate(first["busy"]))
-        return [_time(new.seconds), _time(returning.seconds), _waits(steady.writes), rate, _waits(busy.writes)]
+    def new(run: Run) -> list[str]:
+        cost = run.result.costs["new"]
+        return [_time(cost.seconds), _time(cost.server), _time(cost.devices)]
 
     tables = [
         table(
             f"{plan.tenants:,} tenants with one device each. The kill came while all devices wrote without a pause.",
-            ["confirms a write", "confirmed writes lost at a kill", "memory with idle devices"],
+            ["confirms a write", "confirmed writes lost at a kill"],
             _durability,
         ),
-        table(f"CPU time of the server in ms, and as a ratio to the {runs[0].name}:", phases.values(), server_cpu),
-        table("CPU time of the devices in ms:", phases.values(), devices_cpu),
-        table(
-            "Times until writes are confirmed. Waits are the median and the longest.",
-            ["all new devices", "all returning devices", "a steady write waits", "busy writes/s", "a busy write waits"],
-            speed,
-        ),
+        table("New devices:", ["all are served after", "CPU time of the server for each", "of the devices"], new),
         table(
             f"A restart at {plan.tenants / plan.pause_seconds:.0f} writes a second. Times count from the SIGTERM.",
             [
@@ -102,7 +126,7 @@ def pinning(title: str, phases: Mapping[str, str], shared: Mapping[str, Cost], p
 
 def _durability(run: Run) -> list[str]:
     confirms = "after it is synced" if run.system.stores_first else "before it is stored"
-    return [confirms, f"{run.result.lost:,}", f"{run.result.mebibytes:.0f} MiB"]
+    return [confirms, f"{run.result.lost:,}"]
 
 
 def _restart(restart: Restart | None) -> list[str]:
@@ -124,10 +148,6 @@ def _rush(run: Run) -> list[str]:
     return [_time(median(served)), _time(max(served)), f"{sum(each.confirmed_at <= max(served) for each in writes):,}"]
 
 
-def _rate(cost: Cost) -> float:
-    return len(cost.writes) / cost.seconds
-
-
 def _waits(writes: Sequence[Write]) -> str:
     waits = [write.wait for write in writes]
     return f"{_time(median(waits))}, {_time(max(waits))}"
@@ -135,10 +155,6 @@ def _waits(writes: Sequence[Write]) -> str:
 
 def _time(seconds: float) -> str:
     return f"{_figure(seconds)} s" if seconds >= 1 else f"{_figure(1000 * seconds)} ms"
-
-
-def _with_ratio(figure: float, reference: float) -> str:
-    return f"{_figure(figure)} ({figure / reference:.2f})" if reference else _figure(figure)
 
 
 def _figure(figure: float) -> str:

@@ -11,6 +11,7 @@ import pytest
 from benchmarks.helpers.server_process import Cores, ServerProcess
 from benchmarks.hubs.costs import Quiet
 from benchmarks.hubs.phases import Plan, measure_all
+from benchmarks.hubs.side_by_side import Entrant, measure_side_by_side
 from benchmarks.peers.minimal_server_peer import MinimalSystem
 
 pytestmark = pytest.mark.skipif(
@@ -28,11 +29,19 @@ def run(*arguments):
 @pytest.mark.soak(seconds=40)
 def test_the_benchmark_prints_all_tables_and_durable_servers_lose_nothing(tmp_path):
     sizes = ["--tenants", "2", "--pause", "0.4", "--rounds", "1", "--busy-writes", "2", "--megabytes", "1"]
-    result = run(*sizes, "--keys", "50", "--rush", "--directory", str(tmp_path))
+    result = run(*sizes, "--keys", "50", "--rush", "--counts", "--directory", str(tmp_path))
     assert result.returncode == 0, result.stderr
     for server in "hub", "hub, pinned", "minimal server", "minimal server, pinned":
         assert f"| {server} | after it is synced | 0 |" in result.stdout
-    for text in "CPU time of the devices", "A restart at", "with TLS", "| uploading 1 MB |", "| the log of 50 keys":
+    assert "| confirmed writes lost at the stop | 0 | 0 | 0 | 0 |" in result.stdout
+    for text in (
+        "| hub | hub of 0.",
+        "| commits |",
+        "A restart at",
+        "with TLS",
+        "| uploading 1 MB |",
+        "| the log of 50 keys",
+    ):
         assert text in result.stdout
     assert not list(tmp_path.iterdir())
 
@@ -42,6 +51,13 @@ def test_a_size_of_zero_is_refused():
     result = run("--tenants", "0")
     assert result.returncode == 2
     assert "--tenants must be more than 0 and finite, not 0" in result.stderr
+
+
+@pytest.mark.slow
+def test_a_folder_without_a_checkout_is_refused(tmp_path):
+    result = run("--beside", str(tmp_path))
+    assert result.returncode == 2
+    assert f"the folder of a checkout, not '{tmp_path}'" in result.stderr
 
 
 @pytest.mark.slow
@@ -75,3 +91,5 @@ def test_confirmed_writes_that_the_files_lack_count_as_lost(tmp_path):
             return [first - 2, second + 1]  # an unconfirmed write of one tenant does not make up for another's loss
 
     assert asyncio.run(measure_all(Forgetful(), Cores.shared(), PLAN, tmp_path)).lost == 2
+    [outcome] = asyncio.run(measure_side_by_side([Entrant("forgetful", Forgetful())], PLAN, ["busy"], tmp_path))
+    assert outcome.lost == 2

@@ -40,9 +40,6 @@ class LagSearch:
         while True:
             page = await journal.reader.read_all(selection, after=through, limit=1)
             first = page.records[0] if page.records else None
-            if first is not None and first.is_blank:  # a deleted event, which no projection will handle
-                through = first.position
-                continue
             through = max(through, page.through if first is None else first.position - 1)
             self._empty[name] = searched, after, through
             if first is not None or page.complete:

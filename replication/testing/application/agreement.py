@@ -42,7 +42,6 @@ async def _events_of(machine: Machine) -> set[_Event]:
     events, after = set[_Event](), 0
     while after < machine.store.tail.position:
         page = await machine.store.read_all(_REPLICATED, after=after, limit=1000)
-        records = [each for each in page.records if not each.is_blank]
-        events |= {(each.stream_id, each.writer, each.version[each.writer], each.payload) for each in records}
+        events |= {(each.stream_id, each.writer, each.version[each.writer], each.payload) for each in page.records}
         after = page.through
     return events

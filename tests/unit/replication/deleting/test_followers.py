@@ -81,9 +81,15 @@ async def test_handled_events_other_types_and_the_time_before_its_first_run_stop
     await settle()
     await run_a_while(follower(paris.journal, mails, home=EVERY_SITE))
     assert len(mails) == 2
+    await berlin.remove("paris")  # a newcomer then learns of a removal before it has the history
     oslo = await cluster.start("oslo", "berlin")
     await run_a_while(follower(oslo.journal, at_newcomer := [], home=EVERY_SITE))
-    assert len(at_newcomer) == 1
+    assert len(at_newcomer) >= 1  # it may get deleted events from the log before their deletion
+    await sell(berlin, "lost")
+    await delete(berlin, "lost")
+    await settle()
+    with pytest.raises(EventsRemovedError):
+        await run_a_while(follower(oslo.journal, at_newcomer, home=EVERY_SITE))
 
 
 @each_mover

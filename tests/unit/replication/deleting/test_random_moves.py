@@ -26,11 +26,11 @@ async def run_briefly(follower) -> bool:
 
 
 @pytest.mark.parametrize("follower", [projection, receptor])
-@pytest.mark.parametrize("seed", range(scaled(12)))
+@pytest.mark.parametrize("seed", range(scaled(20)))
 @with_virtual_wall_clock
-async def test_each_kept_event_is_handled_once_and_a_receptor_stops_exactly_at_lost_ones(cluster, follower, seed):
+async def test_each_kept_event_is_handled_once_and_a_receptor_stops_at_lost_ones(cluster, follower, seed):
     random, nodes = Random(seed), await deleting(cluster, "berlin", "paris")
-    home, mails, kept = nodes[0], [], set[str]()
+    home, mails, kept, has_ever_lost = nodes[0], [], set[str](), False
     await run_briefly(follower(home.journal, mails, home=home.replica_id))
     for step in range(14):
         for number in range(random.randrange(4)):
@@ -46,11 +46,14 @@ async def test_each_kept_event_is_handled_once_and_a_receptor_stops_exactly_at_l
             await delete(random.choice(nodes), stream_id)
         await Retention(home.journal, keep_finished=timedelta(0), replicated=True).apply()
         await anyio.sleep(2)
-        if random.random() < 0.3:
+        if has_moved := random.random() < 0.3:
             home = nodes[home is nodes[0]]
             await follower(home.journal, mails, home=home.replica_id).take_over(resume=True)
         has_stopped = await run_briefly(follower(home.journal, mails, home=home.replica_id))
-        assert has_stopped == (follower is receptor and not set(mails).issuperset(deleted)), step
+        is_lost = follower is receptor and not set(mails).issuperset(deleted)
+        # A new home does not know which losses an operator has accepted at the old one.
+        assert has_stopped == is_lost or (has_stopped and has_moved and has_ever_lost), step
+        has_ever_lost |= is_lost
         if has_stopped:
             await run_briefly(follower(home.journal, mails, home=home.replica_id, skip_removed=True))
         assert kept <= set(mails), step

@@ -72,7 +72,7 @@ def _proving(payload_type: Any, decode: Decode, bytes_max: int, otherwise: _Enco
                 if is_sure or comparison_for(type(value))(value, decode(payload), _COMPARED_LEVELS_MAX):
                     return payload
         except TooLargeError as error:
-            raise EventEncodingError(value, str(error)) from None
+            raise EventEncodingError(value, str(error), is_too_large=True) from None
         except Exception:  # the last way meets the error again, and explains it
             pass
         return otherwise(value)
@@ -98,7 +98,7 @@ def _comparing(payload_type: Any, to_data: _ToData, decode: Decode, bytes_max: i
                 if is_worth_trying and is_same(value, decode(payload), _COMPARED_LEVELS_MAX):
                     return payload
         except TooLargeError as error:
-            raise EventEncodingError(value, str(error)) from None
+            raise EventEncodingError(value, str(error), is_too_large=True) from None
         except Exception:  # a deep value, a field that is not set, or an error that the last way meets again
             pass
         return otherwise(value)
@@ -115,12 +115,13 @@ def _examined(to_data: _ToData, decode: Decode, bytes_max: int, value: Any) -> b
     except EventEncodingError:
         raise
     except TooLargeError as error:
-        raise EventEncodingError(value, str(error)) from None
+        raise EventEncodingError(value, str(error), is_too_large=True) from None
     except Exception as error:
         encode = encode_plain if to_data is None else lambda part: encode_plain(with_texts(part))
         raise EventEncodingError(value, reason_of(error, value, encode)) from error
     if len(payload) > bytes_max:
-        raise EventEncodingError(value, f"it has {len(payload)} bytes, at most {bytes_max} are allowed")
+        reason = f"it has {len(payload)} bytes, at most {bytes_max} are allowed"
+        raise EventEncodingError(value, reason, is_too_large=True)
     return payload
 
 

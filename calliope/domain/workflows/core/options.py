@@ -14,6 +14,8 @@ from calliope.limits import EVENT_ID_BYTES_MAX, STREAM_ID_BYTES_MAX, TYPE_NAME_B
 CHILD_ID_BYTES_MAX = EVENT_ID_BYTES_MAX - len("child ")
 """The size of a child's own id. It is a part of the id of the event that tells the parent of its end."""
 
+_SURELY_SHORT = TYPE_NAME_BYTES_MAX // 4  # characters
+
 _EXPECTED = {
     "name": f"a text of 1 to {TYPE_NAME_BYTES_MAX} bytes",
     "attempts": "an int of at least 1",
@@ -30,7 +32,8 @@ def check_name(name: str) -> None:
 
 def check_step_options(name: str, attempts: int | None, backoff: object, timeout_seconds: float | None) -> None:
     """Check the options of `WorkflowRun.step`."""
-    check_name(name)
+    if type(name) is not str or not name.isidentifier() or len(name) > _SURELY_SHORT:  # the usual name needs no check
+        check_name(name)
     if attempts is not None:
         _checked(check_count, "attempts", attempts)
     if timeout_seconds is not None:

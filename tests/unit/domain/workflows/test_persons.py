@@ -186,3 +186,18 @@ async def test_forgetting_the_person_of_a_child_ends_only_that_child(keyed):
             await keyed.forget(each)
 
         assert await shop.result("march") == [None, 1]
+
+
+async def render(size: int) -> str:
+    return SECRET * size or size
+
+
+async def rendering(run: WorkflowRun, size: int) -> None:
+    await run.step(render, size)
+
+
+@pytest.mark.parametrize(("size", "text"), [(0, r"\(int for str\)"), (500_000, r"\(str for str, which is too large\)")])
+async def test_the_error_for_an_unstorable_result_says_why_without_showing_it(keyed, size, text):
+    async with (shop := shop_on(keyed, rendering)).running():
+        with pytest.raises(WorkflowParkedError, match=text):
+            await shop.execute("1", rendering, size, person="ada")

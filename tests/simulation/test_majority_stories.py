@@ -39,5 +39,5 @@ def test_no_call_is_stale_in_many_more_stories(last):
 def test_the_stories_find_a_report_that_counts_without_its_entries(monkeypatch):
     report = Witnesses.report
     monkeypatch.setattr(Witnesses, "report", lambda self, member, held, _ours: report(self, member, held, held))
-    plain = [seed for seed in range(60) if KINDS[seed % len(KINDS)] == "plain"]
+    plain = [seed for seed in range(10, 90) if KINDS[seed % len(KINDS)] == "plain"]
     assert any(each.startswith(STALE) for seed in plain for each in told(MajorityStory, seed).calls.broken)

@@ -138,7 +138,7 @@ async def test_a_worker_tells_its_shared_node_whether_its_function_has_skipped_a
                 network.heal()
                 with pytest.raises(RequestIdError, match=MISSED) if "eve" in unwanted else nullcontext():
                     await call(**ONCE, timeout=60)
-                assert (await asia.replicator.get("k", RWSet)).value == {"eve"}
+                assert (await asia.replicator.get("k", RWSet, "all", 60)).value == {"eve"}
 
 
 @pytest.mark.parametrize("key", ["k", "unknown"])

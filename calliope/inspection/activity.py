@@ -25,6 +25,7 @@ STEPS = 60
 TYPES = 5
 
 _PAGE_RECORDS = 250
+_OF_WORKFLOWS = "calliope.workflow."
 
 
 @dataclass(frozen=True)
@@ -74,5 +75,7 @@ async def activity_of(journal: Journal, *, hides_own: bool = False) -> Activity:
         if timestamp >= start:  # the clock of a writer may be ahead: its events count as the newest
             counts[min((timestamp - start) * STEPS // (now - start), STEPS - 1)] += 1
             types[name] += 1
+    if hides_own:  # the types of workflows say little, and would crowd out the application's
+        types = Counter({name: count for name, count in types.items() if not name.startswith(_OF_WORKFLOWS)}) or types
     newest = datetime_of(found[0][0]) if found else None
     return Activity((now - start) / 1e6, counts, is_complete, types.most_common(TYPES), newest)

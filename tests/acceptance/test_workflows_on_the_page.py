@@ -10,6 +10,8 @@ from calliope.domain import Workflows
 from replication.http_api.page import workflow_routes
 from tests.acceptance.browser import expect, opened_page
 from tests.acceptance.sites import Site, new_site
+from tests.helpers.asgi_server import uvicorn
+from tests.helpers.manual import program_with, replaced
 from tests.unit.domain.workflows import operated
 from tests.unit.domain.workflows.shops import held, reaches
 
@@ -188,3 +190,28 @@ def test_a_search_finds_what_an_operator_pastes(site):
         site.page.get_by_label("Id, or a part of it").fill(text)
         site.page.get_by_role("button", name="Search").click()
         expect(site.page.locator("table").last.get_by_role("link")).to_have_text([found])
+
+
+GATED_INVOICES = """
+    while number == 2 and not Path(os.environ["HOME"], "go").exists():
+        await asyncio.sleep(0.05)
+"""
+
+
+def test_the_progress_bar_of_the_manual_fills_and_says_how_the_workflow_has_ended(page, tmp_path):
+    program = program_with("EventSource", "docs/domain/workflow-recipes.md").partition("with TestClient(")[0]
+    program = replaced(program, "\n    pass\n", GATED_INVOICES)
+    (tmp_path / "billing.py").write_text(f"import asyncio, os\n{program}app = make_app(Path.home())\n")
+    with uvicorn("billing:app", "--app-dir", str(tmp_path), environment={"HOME": str(tmp_path)}) as server:
+        assert page.request.put(f"{server.url}/runs/march?total=5").ok
+        page.goto(f"{server.url}/runs/march")
+        bar, output = page.locator("progress"), page.locator("output")
+        expect(bar).to_have_js_property("position", 2 / 5)
+        page.reload()
+        expect(bar).to_have_js_property("position", 2 / 5)
+        (tmp_path / "go").touch()
+        expect(output).to_have_text("succeeded")
+        expect(bar).to_have_js_property("position", 1)
+        page.goto(f"{server.url}/runs/unknown")
+        expect(output).to_have_text("The progress cannot be read.")
+        page.goto("about:blank")

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 
 MANY_ITEMS = 1_000
-"""From this number of keys or jobs on, an answer is used again …"""
+"""From this number of keys, jobs, workflows or steps on, an answer is used again …"""
 
 REUSE_FACTOR = 20
 """… for this many times as long as it took."""

@@ -7,6 +7,8 @@ import pytest
 from calliope.domain import Limit, WorkflowFailedError, WorkflowRun, Workflows
 from calliope.domain.reacting.workers import announced
 from calliope.domain.workflows.storage.skills import Skills, skills_of_member
+from calliope.inspection.workflow_requests import request
+from calliope.inspection.workflow_standing import Staff, standing_of
 from calliope.stores.protocol import StoredSnapshot
 from calliope.stores.record import StoredType
 from replication.http_api.page import workflow_routes
@@ -167,7 +169,12 @@ async def test_a_parent_shows_its_children_and_its_last_report(page, monkeypatch
     assert children == [("broken", "parked"), ("patient", "waiting"), ("refused", "failed"), ("quick", "succeeded")]
     assert [each["values"] for each in found["reports"]] == [[{"note": operated.HOSTILE}]]
     ends = {each["child"]: (each["outcome"], each["error"]) for each in found["steps"] if each["name"] == "child"}
-    assert ends == {"quick": ("succeeded", ""), "refused": ("failed", "SoldOut: sold out desk")}
+    assert ends == {
+        "quick": ("succeeded", ""),
+        "refused": ("failed", "SoldOut: sold out desk"),
+        "broken": ("started as priced", ""),
+        "patient": ("started as order", ""),
+    }
 
     monkeypatch.setattr(workflow_routes, "WORKFLOWS", 1)
     found = await one(page, "family")
@@ -302,6 +309,8 @@ async def test_the_events_of_workflows_count_for_the_rate(page):
     await fill(page.journal)
     activity = await page.get("/ui/data/activity", hide_own=1)
     assert sum(activity["counts"]) == len(await page.journal.records(prefix="calliope:workflow:").run_collect()) > 0
+    await page.journal.event_stream("own", operated.Progress).persist(operated.Progress(""))
+    assert (await page.get("/ui/data/activity", hide_own=1))["types"] == [["Progress", 1]]
 
 
 async def secretive(run: WorkflowRun, name: str) -> None:
@@ -321,3 +330,23 @@ async def test_no_route_shows_the_data_of_a_person_although_the_journal_has_the_
         answers += [await page.get(f"/ui/data/{each}") for each in ("workflows", "followers")]
         assert [each["values"] for each in answers[0]["reports"]] == [None]
         assert "Lovelace" not in json.dumps(answers)
+
+
+async def test_an_operator_at_another_site_sees_no_false_stall_and_can_skip():
+    async with two_apis() as (berlin, other):
+        home, away = berlin.node.journal, other.node.journal
+        async with (shop := operated.workflows_on(home, "berlin")).running():
+            await operated.park(shop, "stuck")
+            await shop.start("lost", "unknown")
+
+            async def have_arrived():
+                states = [each.state async for each in Workflows(away, "shop", home="berlin").all()]
+                return states == ["running", "parked"]
+
+            await until(have_arrived)
+            lost = await standing_of(away, "shop", "lost")
+            assert (lost.reason, lost.stall) == ("no worker runs at this site", None)
+            await request(away, "shop", "stuck", "skip", await Staff.of(away, "shop"))
+            await request(home, "shop", "lost", "cancel", await Staff.of(home, "shop"))
+            await reaches(shop, "stuck", "failed")
+            await reaches(shop, "lost", "cancelled")

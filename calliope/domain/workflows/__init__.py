@@ -10,7 +10,7 @@
     safeguards/    looks into a user's function for what a replay could not repeat
 
 Invariant: what a function does depends only on its arguments and on the stored outcomes, in their stored order.
-Invariant: a step begins only after every outcome that led to it is durable.
+Invariant: a step begins only after every outcome that led to it is durable, together with a note of the step.
 Invariant: a worker writes to a stream only at the version that it has read. So a replaced worker stores nothing.
 
 A process manager cannot serve here. It needs twice as many commits, picks an owner regardless of its room and its code,

@@ -213,7 +213,7 @@ NOT_IN_THE_KIT = {
     **dict.fromkeys(["highest_clock", "undone_of"], "only for the library's own lists and counters"),
     **dict.fromkeys(["_holds_places", "_keeps_dots"], "only for the library's own lists and counters"),
     **dict.fromkeys(["_clock", "_prepare"], "a node has attributes of its own with these names"),
-    "_may_miss": "changes no value: it only decides whether a node checks a repeated removal",
+    **dict.fromkeys(["_may_miss", "_only_visits"], "changes no value: it decides whether a node checks a repetition"),
     "is_tidy": "calls `_waste`, as `tidy` does",
     "adopt": "`_adopt_from` calls it",
 }

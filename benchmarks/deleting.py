@@ -8,6 +8,7 @@ Times are CPU times, so a busy machine changes them little.
 
 import argparse
 import asyncio
+import gc
 import shutil
 import tempfile
 import time
@@ -55,6 +56,8 @@ async def until_thinned(*nodes: Node) -> None:
 
 async def measured(work: Callable[[], Awaitable[object]]) -> tuple[float, float]:
     """Return the CPU time of all threads during some work, and the event loop's longest stretch."""
+    gc.collect()
+    gc.freeze()  # as in the other benchmarks: the objects of earlier work must not slow this one
     task, longest, began = asyncio.ensure_future(work()), 0.0, time.process_time()
     while not task.done():
         before = time.thread_time()

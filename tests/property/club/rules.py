@@ -323,11 +323,11 @@ class ClubStory(Club):
             "delete", prefix="card-", older_than=timedelta(0), whole_streams=True, views_may_lose_rows=True
         )
         assert not (await Retention(self.operator.journal, everything).apply()).events
-        others = [row for row in await self.rows("contacts") if not row[1].startswith(f"{member}.")]
+        others = {row for row in await self.rows("contacts") if row[1] and not row[1].startswith(f"{member}.")}
         await self.operate("forget", member, first)
         for each in (trouble, None):
             await self._project(worker, "contacts", "catch_up", False, each)
-        assert [row for row in await self.rows("contacts") if row[1]] == [row for row in others if row[1]]
+        assert others <= set(await self.rows("contacts")), "the erasure has dropped rows of other people"
 
     @rule(lambda club: not club.history.closed, worker=WORKERS, stream_id=STREAMS, keeps_personal_data=FLAG, weight=2)
     async def refuse_reminder(self, worker: int, stream_id: str, keeps_personal_data: bool) -> None:

@@ -9,6 +9,7 @@ Times are CPU times, so a busy machine changes them little.
 import argparse
 import asyncio
 import gc
+import logging
 import shutil
 import tempfile
 import time
@@ -25,7 +26,7 @@ from replication.transports.memory import MemoryNetwork
 
 CALLERS = 256
 STREAM_EVENTS = 4
-ROUNDS = 50
+ROUNDS = 20
 """The rule runs after each round, and keeps that round's events."""
 
 STARTS = 5
@@ -117,10 +118,10 @@ async def costs(network: MemoryNetwork, folder: Path, newcomer: str) -> dict[str
         async with node_on(network, folder, "berlin"):
             starts.append(time.process_time() - began)
     found["start, microseconds"] = min(starts) * 1e6
-    async with node_on(network, folder, "berlin"), node_on(network, folder, newcomer, "berlin") as node:
+    async with node_on(network, folder, "berlin") as berlin, node_on(network, folder, newcomer, "berlin") as node:
         await node.sync(None)
         found["newcomer, bytes"] = node.received_bytes
-        await node.leave(timeout=600)
+        await berlin.remove(newcomer)  # or it would delay the thinning
     shutil.rmtree(folder / newcomer)
     return found
 
@@ -142,5 +143,6 @@ if __name__ == "__main__":
     parser.add_argument("measure", choices=["streams", "growth"])
     parser.add_argument("count", type=int, help="of streams, or of events")
     arguments = parser.parse_args()
+    logging.disable(logging.ERROR)  # the newcomers report their removal
     with tempfile.TemporaryDirectory() as name:
         asyncio.run({"streams": streams, "growth": growth}[arguments.measure](Path(name), arguments.count))

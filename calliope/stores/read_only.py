@@ -121,6 +121,10 @@ class ReadOnlyStore(Store):
         """See `Store`."""
         return await self._store.request(stream_id, event_id)
 
+    async def read_replicated(self, asked: Sequence[tuple[str, int, int]]) -> list[Page]:
+        """See `Store`."""
+        return await self._store.read_replicated(asked)
+
     async def type_names(self) -> set[str]:
         """See `Store`."""
         return await self._store.type_names()

@@ -89,6 +89,8 @@ class DeletionContract:
         assert caught.value.through == 2
         (later,) = await _write(replica, "s")
         assert (await replica.read_stream("s", after=2, limit=9)).records == [records[2], later]
+        pages = await replica.read_replicated([("s", 0, 1), ("t", 0, 1), ("s", 3, 9)])
+        assert [page.records for page in pages] == [records[2:], [], [later]]
         assert await everything(replica, Selection(kind="replicated")) == [records[2], later]  # the ledger reports it
 
     async def test_only_a_read_of_its_stream_returns_a_blank(self, replica: Store) -> None:

@@ -118,6 +118,17 @@ class NodeCommands:
         await self._people().persist(Registered(word, f"{word}@example.org"))
         await self.reserve(word, word)
 
+    async def note(self, stream_id: str, text: str) -> None:
+        await self._stream(stream_id, Reserved).persist(Reserved(text, text))
+
+    async def notes(self, stream_id: str) -> list[str]:
+        query = self._stream(stream_id, Reserved).query
+        options = {"skip_removed": True} if "skip_removed" in inspect.signature(query).parameters else {}
+        return [event.guest async for event in query(**options)]
+
+    async def delete_notes(self, stream_id: str) -> None:
+        await self._node.journal.delete_stream(stream_id, replicated=True)
+
     async def reserve(self, seat: str, guest: str) -> None:
         await self._halls().execute("hall", Reserved(seat, guest))
 

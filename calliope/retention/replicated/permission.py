@@ -9,16 +9,15 @@ from calliope.retention.stream_ends import PAGE_RECORDS, records_left
 from calliope.stores.record import Selection
 from calliope.stores.store import Store
 
-STAYS = (
-    "it cannot be archived as a whole. To delete from it on all replicas, pass replicated=True at a node with"
-    " Settings(allow_deletions=True)"
-)
+STAYS = "only its node can delete it, on all replicas: pass replicated=True, with Settings(allow_deletions=True)"
 
 
 def obstacle(store: Store, mover: LogMover | None, target: Archive | None, *, whole_streams: bool) -> str:
     """Return why a call must leave all replicated streams alone; empty if it may archive them."""
-    if target is None or whole_streams:
+    if target is None:
         return STAYS
+    if whole_streams:
+        return "only plain streams can be archived as a whole: other replicas may need its events"
     if not store.can_archive_replicated:
         return f"{type(store).__name__} cannot archive replicated streams"
     if mover is None or mover.log.archive_id != target.id:

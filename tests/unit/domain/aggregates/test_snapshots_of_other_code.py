@@ -322,6 +322,15 @@ async def test_a_repository_for_each_request_reads_neither_the_code_nor_the_note
         assert calls + applied == []
 
 
+async def test_one_function_with_another_initial_state_is_other_code(memory_journal):
+    def repository(initial):
+        decider = Decider(Balance(initial), lambda command, state: command, lambda state, event: state)
+        return Repository(memory_journal, decider, Booked, state_type=Balance, snapshot_every=1)
+
+    await repository(1).execute("a", Booked())
+    assert [(await repository(each).load("a")).state.cents for each in (1, 2, 2, 1)] == [1, 2, 2, 1]
+
+
 # Stored forms.
 
 

@@ -155,7 +155,7 @@ class Story:
             elif action != "refund" and not is_invoice(order) and (action, order) not in begun:
                 late[order.split()[0]] += order.split()[0] in cancelled
             begun.add((action, order))
-        # A step that waited for a permit at a kill stays noted, while steps that are tried again take its room.
+        # The ledger cannot see which steps were noted. `release_stories.py` of the unit tests checks that exactly.
         yield from [
             f"work after a cancellation: {count} in {run}" for run, count in late.items() if count > 2 * PARALLELISM
         ]

@@ -38,7 +38,8 @@ def needs_person(type_name: str) -> PersonalFieldsError:
 def check_persons(value: Any, person: str | None) -> None:
     """Raise `PersonalFieldsError` unless all personal fields in a value belong to a person, and to no other."""
     for part in parts_in(value):
-        if field_names(kind := type(part)) is None or not has_marks(kind):
+        kind: Any = type(part)
+        if field_names(kind) is None or not has_marks(kind):
             continue
         if person is None:
             raise needs_person(kind.__qualname__)

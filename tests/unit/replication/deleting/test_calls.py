@@ -179,3 +179,22 @@ async def test_a_node_names_the_members_that_have_not_deleted(cluster):
     oslo = await cluster.start("oslo", "berlin")
     await settle()
     assert (await berlin.pending_deletions(), await texts_of(oslo, "chat")) == ({}, [])
+
+
+@pytest.mark.parametrize("choice", [{"prefix": "co"}, {"stream_id": "count"}], ids=str)
+@with_virtual_wall_clock
+async def test_a_deletion_of_whole_streams_takes_the_snapshots_whose_stream_is_gone(cluster, choice):
+    berlin, paris = await deleting(cluster, "berlin", "paris")
+    await note(berlin, "count", *"abcdefgh")
+    await settle()
+    cluster.network.cut("berlin", "paris")
+    await delete(berlin, "count")
+    quiet = Decider[int, Noted, Noted](0, lambda *_: [], lambda count, _: count + 1)
+    options = {"conflict_policy": first_stands, "state_type": int, "snapshot_every": 2}
+    await Repository(paris.journal, quiet, Noted, **options).execute("count", Noted("nothing"))
+    cluster.network.heal()
+    await settle()
+    assert await stream_ids(berlin, "calliope:snapshots") == ["calliope:snapshots:count"]
+    assert await berlin.journal.delete_events(**choice, whole_streams=True, replicated=True) == Removed()
+    await settle()
+    assert await stream_ids(paris, "calliope:snapshots") == []

@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from calliope import UntypedEvent
-from calliope.domain import EVERY_SITE, Retention
+from calliope.domain import EVERY_SITE, ParkedEvents, Retention
 from calliope.errors import EventsRemovedError
 from tests.unit.replication.deleting.sites import delete, deleting, note, shift_clock
 from tests.unit.replication.homes.box_office import projection, receptor, run_a_while, saga, sell, settle, texts
@@ -192,3 +192,17 @@ async def test_old_marks_are_deleted_and_the_follower_still_resumes_with_its_par
     await (moved := texts(paris, sent)).take_over(resume=True)
     await run_a_while(moved)
     assert sorted(sent) == ["open buyer", "open seller", "parked buyer"]
+
+
+@with_virtual_wall_clock
+async def test_a_projection_goes_on_when_another_site_has_deleted_the_stream_of_its_parked_event(cluster):
+    berlin, paris = await deleting(cluster, "berlin", "paris")
+    await sell_each(berlin, "bad", "next")
+    async with projection(paris.journal, _Refusing(mails := [], "bad"), home=EVERY_SITE, attempts=1).running():
+        await settle()
+        await delete(berlin, "bad")
+        await settle()
+        [parked] = await ParkedEvents(paris.journal).all()
+        await ParkedEvents(paris.journal).retry(parked)
+        await settle()
+    assert (mails, await ParkedEvents(paris.journal).all()) == (["next"], [])

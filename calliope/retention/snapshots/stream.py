@@ -66,8 +66,9 @@ async def timed_snapshots(store: EventStore, stream_id: str, limit: int) -> Asyn
 async def covered_by_kept(store: EventStore, stream: StreamSummary, *, even_abandoned: bool) -> VersionVector | None:
     """Return the events of a stream that none of its newest snapshots needs; None if it has no snapshot.
 
-    Snapshots cannot be deleted. If the state has outgrown the limits, or the program saves no more snapshots, the last
-    ones would keep all later events in the journal for ever. So abandoned snapshots count only if `even_abandoned`.
+    Snapshots go only with their stream. If the state has outgrown the limits, or the program saves no more snapshots,
+    the last ones would keep all later events in the journal for ever. So abandoned snapshots count only if
+    `even_abandoned`.
     """
     covered = [
         VersionVector(each.covered)

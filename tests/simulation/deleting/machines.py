@@ -1,6 +1,7 @@
 """The machines of a story: a node on a journal that can be killed, saved and restored."""
 
 import asyncio
+import logging
 import shutil
 from collections.abc import Callable
 from contextlib import suppress
@@ -15,6 +16,9 @@ from calliope.stores.notes import STAGED_ID
 from replication import Node
 from replication.testing.application.store import copy_of
 
+LOG_READS_MAX = 3_000
+"""Far more than one run of a node needs."""
+
 
 @dataclass(frozen=True)
 class Noted:
@@ -27,11 +31,19 @@ class CrashingStore(MemoryStore):
     calls_left: int | None = None
     on_part: Callable[[], None] | None = None
     on_crash: Callable[[], None]
+    log_reads = 0
 
     async def save_snapshot(self, snapshot):
         await super().save_snapshot(snapshot)
         if self.on_part and snapshot.snapshot_id == STAGED_ID:
             self.on_part()
+
+    async def read_log(self, **arguments):
+        self.log_reads += 1
+        if self.log_reads == LOG_READS_MAX:  # in virtual time, no timeout would end that
+            logging.getLogger("calliope").error("a node reads its log for ever")
+            self.calls_left = 1
+        return await super().read_log(**arguments)
 
     async def _turn(self):
         if self.calls_left is not None:
@@ -82,7 +94,7 @@ class Machine:
             url = self.place / "journal.db" if isinstance(self.place, Path) else self.place
             return Node.open(url, transport=transport, keys=self.keys, **options)
         store = self.store = copy_of(self.store)
-        store.calls_left, store.on_part, store.on_crash = None, None, lambda: self._crash()
+        store.calls_left, store.on_part, store.on_crash, store.log_reads = None, None, lambda: self._crash(), 0
 
         async def opened() -> MemoryStore:
             return store

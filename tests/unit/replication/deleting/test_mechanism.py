@@ -17,9 +17,12 @@ from calliope.stores.versioned import log_entry
 from calliope.testing.log_entries import events, whole_log
 from calliope.testing.requests import TIMESTAMP
 from crdts import MVRegister
+from replication import Node, Settings
 from replication.deleting import deletions
 from replication.deleting.blocks import BLOCK_ENTRIES, EVERY_CHANGE, Block, block_keys, blocks_in, key_of
 from replication.deleting.holders import Holders
+from tests.helpers.insides import is_all_stable
+from tests.helpers.waiting import until
 from tests.unit.replication.deleting.sites import Noted, allow, delete, deleting, note, texts_of
 from tests.unit.replication.homes.box_office import settle
 from tests.unit.replication.nodes.operation.clusters import with_virtual_wall_clock
@@ -73,6 +76,19 @@ async def test_the_log_waits_for_an_absent_member_also_across_a_restart(cluster)
     await anyio.sleep(200)
     assert await log_has(berlin, "secret")
     await anyio.sleep(100)
+    assert not await log_has(berlin, "secret")
+
+
+@with_virtual_wall_clock
+async def test_a_shorter_wait_counts_for_earlier_deletions_too(cluster):
+    berlin, _ = await deleting(cluster, "berlin", "paris", keep_deleted_seconds=1e9)
+    await cluster.stop("paris")
+    await note(berlin, "s", "secret")
+    await delete(berlin, "s")
+    await cluster.stop("berlin")
+    allow(cluster, keep_deleted_seconds=1)
+    berlin = await cluster.start("berlin")
+    await settle()
     assert not await log_has(berlin, "secret")
 
 
@@ -242,3 +258,23 @@ async def test_a_live_reader_of_another_process_stops_at_missed_events(tmp_path,
                 assert each.data == Noted("first")
                 await note_missed(node.reader, [gap], [], TIMESTAMP)
                 await stream.persist(Noted("after the gap"))
+
+
+@pytest.mark.anyio
+@pytest.mark.event_loops("asyncio")
+@pytest.mark.parametrize("is_first", [True, False], ids=["the first deletion", "a later one"])
+async def test_a_file_keeps_no_copy_of_events_that_were_between_compacted_operations(tmp_path, is_first):
+    settings = Settings(allow_deletions=True, gossip_interval_seconds=0.05)
+    async with Node.open(tmp_path / "j.db", replica_id="berlin", durability="relaxed", settings=settings) as node:
+        if not is_first:
+            await note(node, "earlier", "text")
+            await delete(node, "earlier")
+        for number in range(100):
+            await note(node, "s", f"SECRET {number}")
+            await node.replicator.update("key", MVRegister, lambda register: register.assign("x" * 900))
+        await until(lambda: is_all_stable(node))
+        await node.replicator.free_room()
+        assert not [each for each in await whole_log(node.journal.store) if each.kind == "operations"]
+        await delete(node, "s")
+        await until(lambda: node._deletions.is_done)
+    assert (tmp_path / "j.db").read_bytes().count(b"SECRET") == 0

@@ -406,6 +406,7 @@ if __name__ == "__main__":
     for number in range(start, start + count):
         try:
             total += tell(number)
+            print("story", number, "has passed", flush=True)
         except Exception:
             logging.getLogger(__name__).exception("story %d has failed", number)
     print(dict(total))

@@ -77,6 +77,7 @@ class LongVersionsContract:
         async with self.opened(filled) as store:
             records, entries = (await store.read_stream("s", after=0, limit=COUNT)).records, await whole_log(store)
             await erase(store, *records[:20])
+            await store.raise_floor(store.vector)
             await store.thin_entries([(each, None) for each in entries[:12]])
             assert self.column(filled, self.BASES) == [9, 17, 25, 33]
             assert (await store.read_stream("s", after=20, limit=COUNT)).records == records[20:]

@@ -135,6 +135,20 @@ class TestPostgresStoreBehindPooler(TestPostgresStore):
 
 
 @pytest.mark.event_loops("asyncio")
+class TestPostgresStoreBesideOtherWriters(TestPostgresStore):
+    """The server places each batch that it can, as if other processes wrote all the time."""
+
+    @pytest.fixture(autouse=True)
+    def _never_alone(self, monkeypatch: pytest.MonkeyPatch):
+        monkeypatch.setattr(Transactions, "foreseen", lambda *_: None)
+
+    async def test_its_appends_are_relative(self, store: PostgresStore, monkeypatch: pytest.MonkeyPatch) -> None:
+        await store.append(append_of("a"))
+        monkeypatch.delattr(Transactions, "prepared")  # the usual way
+        assert [record.position for record in await store.append(append_of("a"))] == [2]
+
+
+@pytest.mark.event_loops("asyncio")
 class TestPostgresStoreWithGroupCommit(TestPostgresStore):
     """The writer makes an offer of each batch that can be one, as if other processes wrote all the time."""
 

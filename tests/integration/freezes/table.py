@@ -93,19 +93,30 @@ def freeze_before(owner: object, name: str) -> None:
 # The journal
 
 
-async def writing_when_told(place: Place) -> None:
+@asynccontextmanager
+async def after_writing_in_turn(place: Place) -> AsyncIterator[Journal]:
     async with Journal.open(place.url) as journal:
         for number in (1, 3, 5):
             await sell(journal, number)
             freeze()
             freeze.cache_clear()
+        yield journal
+
+
+async def writing_when_told(place: Place) -> None:
+    async with after_writing_in_turn(place) as journal:
         await sell(journal, 7)
 
 
-@row("the journal's lock on PostgreSQL", "postgres", writing_when_told, is_in_ci=True)
-async def _(trial: Trial) -> None:
+async def writing_jointly_when_told(place: Place) -> None:
+    """This write takes two round trips, and keeps the lock in between."""
+    async with after_writing_in_turn(place) as journal:
+        await journal.persist_all(*[journal.event_stream(name, Sold).change(Sold(7)) for name in ("till", "stock")])
+
+
+async def write_beside_a_frozen_waiter(trial: Trial) -> tuple[int, list[int]]:
+    """Write while a worker is frozen that has asked for the lock. Return its session, and all sales in the end."""
     async with Journal.open(trial.url) as journal, trial.frozen() as worker:
-        # Workers write in turn first. A lone writer sends its commit with its write, and so cannot freeze in between.
         for number in (2, 4):
             await sell(journal, number)
             worker.thaw()
@@ -122,10 +133,21 @@ async def _(trial: Trial) -> None:
         await until(lambda: not trial.sessions(BLOCKED))
         async with waiting_for(partial(sell, journal, 8)) as has_written:
             assert await is_set_within(has_written, 10)
-        (warning,) = trial.warnings()
-        assert f"session {session} " in warning
         await worker.finish()
-        assert await sold_in(journal) == [1, 2, 3, 4, 5, 6, 8, 7]
+        return session, await sold_in(journal)
+
+
+@row("the journal's lock on PostgreSQL", "postgres", writing_jointly_when_told, is_in_ci=True)
+async def _(trial: Trial) -> None:
+    session, sold = await write_beside_a_frozen_waiter(trial)
+    (warning,) = trial.warnings()
+    assert (f"session {session} " in warning, sold) == (True, [1, 2, 3, 4, 5, 6, 8, 7])
+
+
+@row("the journal's lock on PostgreSQL, for a write in one round trip", "postgres", writing_when_told)
+async def _(trial: Trial) -> None:
+    _, sold = await write_beside_a_frozen_waiter(trial)
+    assert (trial.warnings(), sold) == ([], [1, 2, 3, 4, 5, 6, 7, 8])
 
 
 async def writing_to_a_file(place: Place) -> None:

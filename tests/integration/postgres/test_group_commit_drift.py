@@ -44,7 +44,7 @@ def test_the_released_definitions_do_not_change():
 
 
 def test_offers_know_each_field_of_a_request():
-    """If this fails, let `Offer.of` handle the new field or take the usual way for it. Then add it here."""
+    """If this fails, let `Offer` and `RelativeBatch` handle the new field or take the usual way. Then add it here."""
     assert AppendRequest.__struct_fields__ == (
         *("stream_id", "kind", "events", "timestamp", "expected_version", "event_id", "starts_after"),
     )

@@ -5,9 +5,13 @@ from contextlib import aclosing
 
 import pytest
 
+from calliope.errors import ExpectedVersionError
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.listener import PostgresListener
-from calliope.stores.postgres.writing.transactions import MARKS_WITH_COMMIT_MAX
+from calliope.stores.postgres.reading.marks import MARKS_WITH_COMMIT_MAX
+from calliope.stores.postgres.writing.relative import RELATIVE_ROWS_MAX
+from calliope.stores.postgres.writing.transactions import COMMITS_ALONE_MIN
+from calliope.stores.rows.event_rows import ROW_EVENTS_MAX
 from calliope.testing.requests import append_of
 from tests.helpers.counting_proxy import CountingProxy, counting_proxy
 from tests.helpers.postgres import new_schema, url_of_schema
@@ -49,17 +53,44 @@ def statements(proxy: CountingProxy) -> list[int]:
     return counts
 
 
-async def test_a_new_stream_takes_one_statement_without_an_expected_version(store, proxy):
-    for name in "bcd":
-        await store.append(append_of(name, event_id=name, tags=("red",)))
-    assert statements(proxy) == [1, 1, 1]
+async def test_a_lone_writer_takes_one_round_trip_for_known_new_and_old_streams(store, other, proxy):
+    await other.append(append_of("old"))
+    for _ in range(1 + COMMITS_ALONE_MIN):
+        await store.append(append_of("a"))
+    proxy.reset()
+    for name in ("a", "new", "old", "new", "old", "a"):
+        await store.append(append_of(name, tags=("red",)))
+    await store.append(append_of("newer", expected_version=0))
+    assert statements(proxy) == [1, 2, 2, 1, 1, 1, 1]
 
 
+async def test_a_write_takes_one_round_trip_although_another_process_writes(store, other, proxy):
+    await other.append(append_of("a"))
+    await store.append(append_of("a"))
+    assert statements(proxy) == [1, 2]  # it took itself for alone
+    for number, expected in enumerate([None, 6]):
+        await other.append(append_of("a"))
+        await store.append(append_of("a", expected_version=expected, event_id=f"id-{number}", tags=("red",)))
+    await other.append(append_of("a"))
+    with pytest.raises(ExpectedVersionError):
+        await store.append(append_of("a", expected_version=7))
+    await store.append(append_of("new"))
+    assert statements(proxy) == [2, 2, 2, 2]
+
+
+async def test_only_the_first_of_several_repeated_requests_waits_for_the_lock_twice(store, other, proxy):
+    requests = [append_of("b", event_id=name) for name in "xyz"]
+    replies = [await other.append(request) for request in requests]
+    assert [await store.append(request) for request in requests] == replies
+    assert sum("FOR UPDATE" in trip for trip in proxy.trips) == 4
+
+
+@pytest.mark.parametrize(("rows", "trips"), [(1, [2]), (RELATIVE_ROWS_MAX + 1, [4, 2])])
 @pytest.mark.parametrize(("events_of_other", "reads"), [(1, []), (MARKS_WITH_COMMIT_MAX + 1, [1])])
-async def test_a_write_after_another_process_brings_the_marks(store, other, proxy, events_of_other, reads):
+async def test_a_write_after_another_process_brings_the_marks(store, other, proxy, rows, trips, events_of_other, reads):
     for _ in range(2):
         proxy.reset()
         (*_, last) = await other.append(append_of("b", *[b"\x01"] * events_of_other, timestamp=7))
-        await store.append(append_of("a"))
-    assert statements(proxy) == [4, 2, *reads]
+        await store.append(append_of("a", *[b"\x01"] * (rows * ROW_EVENTS_MAX)))
+    assert statements(proxy) == [*trips, *reads]
     assert list(store._history._marks)[-2] == (last.position, last.sequence_number, 7)

@@ -12,6 +12,9 @@ from calliope.stores.postgres.client.rows import Connection, fetched
 Mark = tuple[int, int, int]
 """Position, sequence number and timestamp of an event. Together they distinguish it from a successor."""
 
+MARKS_WITH_COMMIT_MAX = 256
+"""A commit brings the marks of so many events of other processes at most, because it holds the lock meanwhile."""
+
 _ROWS_WITH_PAGE = 1_024
 
 # The subquery hides the position from the planner, which would otherwise prefer a new plan for each execution.

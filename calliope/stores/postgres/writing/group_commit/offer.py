@@ -3,21 +3,20 @@
 An offer is a list of *steps*, in the order in which `stage_plain` and `JointStaging` would check and stage the same
 requests. A step checks something, writes one row, or does both. Bytes travel beside the steps, three for each row.
 
-A row's checksum covers its position and its sequence number, which only the server knows. But a CRC is linear: flipping
-a bit of the input always flips the same bits of the result. So a step has the checksum for a made-up place, and what
-the lowest bit of each of the two numbers flips. The server derives the other bits, and corrects the checksum.
+A step has the checksum for a made-up place, and what the lowest bits of its position and of its sequence number flip
+(`checksums.py`). The server derives the other bits, and corrects the checksum.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Self
-from zlib import crc32
 
 import msgspec
 
 from calliope.stores.conditions import JointAppend
-from calliope.stores.postgres.writing.batches import Requests
+from calliope.stores.postgres.writing.batches import Requests, server_can_write
+from calliope.stores.postgres.writing.checksums import NUMBER_BITS, checksum_flips
 from calliope.stores.protocol import AppendRequest
-from calliope.stores.record import StoredRecord, StoredType, position_of_minted_id
+from calliope.stores.record import StoredRecord, StoredType
 from calliope.stores.rows.event_rows import checksum_seed, rows_of
 from calliope.stores.rows.placing import placed
 
@@ -97,7 +96,7 @@ class Offer:
         if not 0 < len(batch) <= OFFER_ROWS_MAX or not all(_server_can_check(each, setbacks) for each in requests):
             return None
         parts = [part for request in requests for part in _parts_of(request)]
-        if len(parts) > OFFER_ROWS_MAX or not all(_server_can_write(part, journal_id, types) for part in parts):
+        if len(parts) > OFFER_ROWS_MAX or not all(server_can_write(part, journal_id, types) for part in parts):
             return None
         if sum([len(event.payload) for part in parts for event in part.events]) > OFFER_BYTES_MAX:
             return None
@@ -163,17 +162,7 @@ def _server_can_check(request: object, setbacks: int) -> bool:
     return type(request) is AppendRequest
 
 
-def _server_can_write(part: AppendRequest, journal_id: str, types: Mapping[StoredType, int]) -> bool:
-    """The table of event ids lacks those that the journal has minted, so the server would not see their repetition."""
-    is_minted = part.event_id is not None and position_of_minted_id(part.event_id, journal_id) is not None
-    has_known_types = all(event.type in types for event in part.events)
-    return part.kind == "plain" and not part.starts_after and not is_minted and has_known_types
-
-
 def _units(length: int) -> tuple[int, int]:
-    """Return `_Step.units` for a row with so many bytes after its four numbers; see `event_rows.py`."""
-
-    def unit(size: int) -> int:
-        return crc32(bytes(size - 1), crc32(b"\1")) ^ crc32(bytes(size))
-
-    return unit(32 + length), unit(24 + length)
+    """Return `_Step.units` for a row with so many bytes in its attributes and payload."""
+    flips = checksum_flips(length)
+    return flips[0], flips[NUMBER_BITS]

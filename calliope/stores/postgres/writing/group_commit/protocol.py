@@ -55,6 +55,7 @@ from calliope.stores.postgres.writing.group_commit.definitions import PROCEDURE,
 from calliope.stores.postgres.writing.group_commit.installing import install_or_explain
 from calliope.stores.postgres.writing.group_commit.offer import Offer
 from calliope.stores.postgres.writing.lock import LockStatements
+from calliope.stores.postgres.writing.writer_rows import places_of
 from calliope.stores.record import StoredRecord, StoredType
 
 LONELY_COMMITS = 16
@@ -74,11 +75,6 @@ _SETTLE = (
     " WHERE writer_id = %(me)s AND {declared} RETURNING batch = %(number)s,"
     " CASE WHEN batch <> %(number)s THEN set_config('synchronous_commit', 'off', true) END"
 )
-_PLACES = (
-    "SELECT batch FROM generate_series(1, %(count)s::integer) AS place"
-    " JOIN writer ON writer_id = %(me)s::text || ' ' || place ORDER BY place"
-)
-_DELETE_PLACES = "DELETE FROM writer WHERE starts_with(writer_id, %s::text || ' ')"
 _DELETE_LEFT_OFFERS = (
     f"DELETE FROM {TABLE} WHERE (made, writer_id) IN (SELECT made, writer_id FROM {TABLE}"
     " WHERE writer_id = %s OR made < now() - interval '1 minute' FOR UPDATE SKIP LOCKED)"
@@ -184,17 +180,16 @@ class GroupCommit:
 
     def settle(self, connection: Connection, offer: Offer, locking: LockStatements) -> Outcome:
         """Return the records of an offer, or make it void."""
-        asked = {"me": self._writer_id, "number": offer.number, "count": offer.place_count}
+        asked = {"me": self._writer_id, "number": offer.number}
         rows = fetched(connection, _SETTLE.format(declared=locking.declared), asked)
         if not any(is_written for is_written, _ in rows):
             return Outcome([])
         # A second statement, because the first one does not see the rows of a commit for which it has waited.
-        return Outcome(offer.answer([place for (place,) in fetched(connection, _PLACES, asked)]))
+        return Outcome(offer.answer(places_of(connection, self._writer_id, offer.place_count)))
 
     def close(self, connection: Connection) -> None:
-        """Delete what this writer has left in the server."""
+        """Delete the offers that this writer has left in the server."""
         if self._has_offered:
-            connection.execute(_DELETE_PLACES, (self._writer_id,))
             connection.execute(_DELETE_LEFT_OFFERS, (self._writer_id,))
 
     def _check(self, connection: Connection) -> None:

@@ -8,18 +8,15 @@ Release 0.2.4 saved none. For its streams the archive is asked, until the next r
 """
 
 from functools import partial
-from hashlib import blake2b
 
 from calliope.limits import RESERVED
 from calliope.retention.archive import Archive
 from calliope.retention.ledger import Ledger
 from calliope.retention.stream_ends import version_of
 from calliope.runtime.submitting import submitted_in_order
+from calliope.stores.notes import closing_note_id
 from calliope.stores.protocol import EventStore, StoredSnapshot
 from calliope.stores.record import StoredType, encode_plain
-
-CLOSED_PREFIX = "calliope:closed:"
-"""The beginning of the ids of these snapshots. A digest follows, because a stream id may use all the room."""
 
 _TYPE = StoredType("calliope.closed", 1)
 _IDS_AT_ONCE = 1_024
@@ -27,7 +24,7 @@ _IDS_AT_ONCE = 1_024
 
 async def is_closed(store: EventStore, archive: Archive | None, stream_id: str) -> bool:
     """Return whether the id of a stream without events is closed. A damaged snapshot counts as closed."""
-    found = await store.load_snapshot(_id_of(stream_id), through=0)
+    found = await store.load_snapshot(closing_note_id(stream_id), through=0)
     if found is not None:
         return found.payload != encode_plain(False)
     return archive is not None and await version_of(archive.store, stream_id) > 0
@@ -35,18 +32,18 @@ async def is_closed(store: EventStore, archive: Archive | None, stream_id: str) 
 
 async def set_closed(store: EventStore, stream_id: str, timestamp: int, *, closed: bool) -> None:
     """Close an id durably, or open it again."""
-    await store.save_snapshot(StoredSnapshot(_id_of(stream_id), 0, _TYPE, timestamp, encode_plain(closed)))
+    await store.save_snapshot(StoredSnapshot(closing_note_id(stream_id), 0, _TYPE, timestamp, encode_plain(closed)))
 
 
 async def close_earlier(store: EventStore, archive: Archive, ledger: Ledger, timestamp: int) -> None:
     """Close the streams that an earlier release moved to an archive as a whole. This is done once for each archive."""
     done = f"{RESERVED}archive:{archive.id}"  # no program's stream has this id
     has_whole = any(gap.is_traceless and gap.archive_id == archive.id for gap in ledger.gaps)
-    if not has_whole or await store.list_snapshots(_id_of(done)):
+    if not has_whole or await store.list_snapshots(closing_note_id(done)):
         return
 
     async def close(stream_id: str) -> None:
-        if await store.stream(stream_id) is None and not await store.list_snapshots(_id_of(stream_id)):
+        if await store.stream(stream_id) is None and not await store.list_snapshots(closing_note_id(stream_id)):
             await set_closed(store, stream_id, timestamp, closed=True)
 
     after = ""
@@ -55,7 +52,3 @@ async def close_earlier(store: EventStore, archive: Archive, ledger: Ledger, tim
         ids = [stream.stream_id for stream in streams if not stream.stream_id.startswith(RESERVED)]
         await submitted_in_order([partial(close, stream_id) for stream_id in ids])
     await set_closed(store, done, timestamp, closed=True)
-
-
-def _id_of(stream_id: str) -> str:
-    return CLOSED_PREFIX + blake2b(stream_id.encode(), digest_size=16).hexdigest()

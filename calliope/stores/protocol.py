@@ -70,6 +70,8 @@ class Page:
             the reader of an empty page a call of `stream`.
         has_deletions: the journal had begun to delete replicated events at that moment; see `replica/deleting.py`. A
             page of a plain stream need not say so.
+        is_id_new: the id was unused, and had no note that closes it (`notes.py`). A store need not set this; it saves
+            the first command of an aggregate a read.
     """
 
     run: Run
@@ -77,6 +79,7 @@ class Page:
     head: int
     is_id_unused: bool = False
     has_deletions: bool = False
+    is_id_new: bool = False
 
     @property
     def records(self) -> list[StoredRecord]:

@@ -2,10 +2,14 @@
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
+from dataclasses import dataclass
 
 import pytest
 
-from calliope.errors import ExpectedVersionError
+from calliope import Journal
+from calliope.domain import Decider, Repository
+from calliope.errors import AggregateClosedError, ExpectedVersionError
+from calliope.retention.closed import set_closed
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.listener import PostgresListener
 from calliope.stores.postgres.reading.marks import MARKS_WITH_COMMIT_MAX
@@ -15,6 +19,7 @@ from calliope.stores.rows.event_rows import ROW_EVENTS_MAX
 from calliope.testing.requests import append_of
 from tests.helpers.counting_proxy import CountingProxy, counting_proxy
 from tests.helpers.postgres import new_schema, url_of_schema
+from tests.integration.postgres.statements import PATIENCE_SECONDS
 
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
@@ -94,3 +99,26 @@ async def test_a_write_after_another_process_brings_the_marks(store, other, prox
         await store.append(append_of("a", *[b"\x01"] * (rows * ROW_EVENTS_MAX)))
     assert statements(proxy) == [*trips, *reads]
     assert list(store._history._marks)[-2] == (last.position, last.sequence_number, 7)
+
+
+@dataclass
+class Added:
+    count: int
+
+
+@pytest.mark.parametrize(("state_type", "reads"), [(None, 1), (int, 2)])
+async def test_the_page_of_a_new_aggregate_says_that_its_id_is_not_closed(proxy, monkeypatch, state_type, reads):
+    monkeypatch.setattr("calliope.retention.removal_count.LOOK_SECONDS", PATIENCE_SECONDS)
+    async with Journal.open(proxy.url) as journal:
+        decider = Decider(0, lambda command, _: command, lambda total, added: total + added.count)
+        counters = Repository(journal, decider, Added, state_type=state_type)
+        for name in ("first", "second"):
+            await counters.execute(name, Added(1))
+        proxy.reset()
+        await counters.execute("new", Added(1))
+        assert statements(proxy) == [1] * (reads + 1)
+        await set_closed(journal.store, "closed", 7, closed=True)
+        with pytest.raises(AggregateClosedError):
+            await counters.execute("closed", Added(1))
+        await set_closed(journal.store, "closed", 8, closed=False)
+        assert (await counters.execute("closed", Added(2))).state == 2

@@ -54,27 +54,6 @@ def concurrent_persists(setting: Setting) -> Table:
         )
 
 
-def one_caller(setting: Setting) -> Table:
-    """Measure one caller that awaits each event."""
-    seconds, theirs = setting.duration(2.0), setting.count(6_400, 16)
-
-    async def ours(url: str) -> float:
-        return await workload.persist_alone(url_of_schema(url, new_schema()), seconds=seconds)
-
-    with server() as url:
-        contenders = [Contender("calliope: await persist(event)", _running(ours, url))]
-        if RAW is not None:
-            insert = partial(RAW.append_alone, ready=RAW.batches(theirs, 1, PAYLOAD, theirs))
-            contenders.append(Contender("asyncpg: INSERT … VALUES", _running(insert, url)))
-        return compare(
-            setting,
-            "PostgreSQL: one caller that awaits each event before the next",
-            EVENTS_PER_SECOND,
-            contenders,
-            f"Raw: {theirs:,} ready-made rows, one transaction each. Both: synchronous_commit on, one server.",
-        )
-
-
 def replay(setting: Setting) -> Table:
     """Measure one stream, written event by event, read into a fold."""
     count = setting.count(51_200, CALLERS)
@@ -123,4 +102,4 @@ def _running(measure: Callable[[str], Awaitable[float]], url: str) -> Callable[[
     return lambda: asyncio.run(run())
 
 
-BENCHMARKS: tuple[Benchmark, ...] = (concurrent_persists, one_caller, replay, wake_up)
+BENCHMARKS: tuple[Benchmark, ...] = (concurrent_persists, replay, wake_up)

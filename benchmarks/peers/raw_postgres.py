@@ -70,22 +70,6 @@ async def append(url: str, ready: Sequence[Columns]) -> float:
         await connection.close()
 
 
-async def append_alone(url: str, ready: Sequence[Columns]) -> float:
-    """Insert each row by a plain statement in a transaction of its own; return rows per second."""
-    rows = [row for columns in ready for row in zip(*columns, strict=True)]
-    connection = await asyncpg.connect(url)
-    try:
-        table = await _new_table(connection)
-        places = ", ".join(f"${number}" for number in range(1, len(_TYPES) + 1))
-        insert = await connection.prepare(f"INSERT INTO {table} VALUES ({places})")
-        began = time.perf_counter()
-        for row in rows:
-            await insert.fetch(*row)
-        return len(rows) / (time.perf_counter() - began)
-    finally:
-        await connection.close()
-
-
 @asynccontextmanager
 async def inserting(url: str, schema: str) -> AsyncIterator[Call]:
     """Open a worker that inserts each row in a transaction of its own. A sequence gives the positions."""

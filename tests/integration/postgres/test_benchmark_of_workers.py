@@ -1,4 +1,4 @@
-"""The benchmark of many workers, at a tiny size."""
+"""The benchmarks of one and of many workers, at a tiny size."""
 
 import re
 import subprocess
@@ -23,6 +23,12 @@ def test_it_delays_the_server_and_reports_speeds_and_waits():
     assert text.count("calliope: persist") == text.count("calliope: Repository.execute") == 2
     assert text.count("group_commit=yes") == 4
     assert text.count("the longest wait") == 2
+
+
+def test_lone_writes_are_compared_with_the_last_release():
+    command = [sys.executable, "-m", "benchmarks.lone_speed", "--seconds=0", "--only=persist|command"]
+    text = subprocess.check_output(command, cwd=Path(__file__).parents[3], text=True, timeout=PATIENCE_SECONDS)
+    assert len(re.findall(r"^\| (?:persist|command)[^|]*(?:\| [\d.]+ ){4}\|$", text, re.MULTILINE)) == 11
 
 
 @pytest.mark.parametrize(

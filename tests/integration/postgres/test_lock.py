@@ -310,6 +310,7 @@ async def test_a_decision_holds_the_lock_for_one_round_trip_and_sees_the_newest_
         async with stores(proxy.url, url) as (deciding, other):
             for store in (other, deciding, other, deciding, other, other):
                 await store.append(append_of("a", type="Booked"))
+            deciding._writer._transactions._reader.log(0, 1)  # a connection reads the types once, with its first record
             proxy.reset()
             unchecked, outcomes = Unchecked(frozenset({"Booked"}), 4, completed), []
             seats = [Selection(tags=frozenset({"seat"}))]

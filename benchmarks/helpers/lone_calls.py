@@ -13,6 +13,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from itertools import cycle
 from typing import NamedTuple
+from urllib.parse import urlsplit
 from uuid import uuid4
 
 from calliope import EventStream, Journal
@@ -48,7 +49,7 @@ LOADS = {
 }
 
 DATABASES = ("", "_followed", "_shared", "_projected")
-"""What follows the URL for each journal. A commit wakes all sessions of its database that listen."""
+"""What follows the database's name for each journal. A commit wakes all sessions of its database that listen."""
 
 OLD_STREAMS = 2_000
 """They exist, but the writer has not seen them. Each is written once, unless a run has over 160 rounds."""
@@ -74,6 +75,11 @@ async def _three_steps(run: WorkflowRun) -> int:
     return await run.step(_add_one, await run.step(_add_one, await run.step(_add_one, 0)))
 
 
+def _beside(url: str, suffix: str) -> str:
+    parts = urlsplit(url)
+    return parts._replace(path=parts.path + suffix).geturl()
+
+
 def _stream(journal: Journal, stream_id: str = "") -> EventStream[Added]:
     return journal.event_stream(stream_id or str(uuid4()), Added)
 
@@ -85,7 +91,7 @@ def _repository(journal: Journal) -> Repository:
 async def _calls_of_one_writer(url: str, stack: AsyncExitStack) -> Calls:
     async with Journal.open(url) as earlier:
         await asyncio.gather(*[_stream(earlier, f"old-{number}").persist(ADDED) for number in range(OLD_STREAMS)])
-    places = url, f"{url}_followed", f"{uuid4()}.db"
+    places = url, _beside(url, "_followed"), f"{uuid4()}.db"
     plain, followed, file = [await stack.enter_async_context(Journal.open(place)) for place in places]
     workflows, orders = Workflows(followed, "speed", {"three": _three_steps}), _repository(plain)
     await stack.enter_async_context(workflows.running())
@@ -104,8 +110,8 @@ async def _calls_of_one_writer(url: str, stack: AsyncExitStack) -> Calls:
 
 
 async def _calls_of_two_writers(url: str, stack: AsyncExitStack) -> Calls:
-    shared = [await stack.enter_async_context(Journal.open(f"{url}_shared")) for _ in range(2)]
-    projected = [await stack.enter_async_context(Journal.open(f"{url}_projected")) for _ in range(2)]
+    shared = [await stack.enter_async_context(Journal.open(_beside(url, "_shared"))) for _ in range(2)]
+    projected = [await stack.enter_async_context(Journal.open(_beside(url, "_projected"))) for _ in range(2)]
     projection = Projection[list[int]]("quantities", projected[0], InMemory(list))
     projection.on(Added)(lambda record, view: view.append(record.data.quantity))
     await stack.enter_async_context(projection.running())

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from calliope.domain.workflows.core.calls import ChildStart
 from calliope.domain.workflows.core.history import Summary
@@ -16,6 +17,7 @@ from calliope.domain.workflows.storage.writing import new_start
 from calliope.domain.workflows.values.stored import packed, unpacked
 from calliope.domain.workflows.worker.parts import Parts, Shift
 from calliope.limits import STREAM_ID_BYTES_MAX
+from calliope.runtime.waking import SharedReads
 
 
 async def start_child(child: ChildStart, parent_id: str, parent: Summary, shift: Shift) -> Answer | Failure | None:
@@ -43,13 +45,15 @@ async def start_child(child: ChildStart, parent_id: str, parent: Summary, shift:
     return Answer("value", None)
 
 
-async def tell_parent(child_id: str, start: Started, end: Ended, parts: Parts) -> None:
+async def tell_parent(child_id: str, start: Started, end: Ended, shift: Shift) -> None:
     """Tell a parent of its child's end. If they share their key, an erased child has an erased parent."""
     assert start.parent is not None
     if not (has_own_key := start.function.startswith(OWN_KEY)) and end.state == "erased":
         return
+    # Each child would read the ends of all others that have just written, which may be hundreds.
+    parts, reads = shift.parts, shift.parent_reads.setdefault(start.parent, SharedReads())
     with suppress(UnknownWorkflowError, Erased):  # it was skipped and then deleted, or it is erased
-        if (parent := await parts.streams.summary(start.parent, is_brief=True)).end is None:
+        if (parent := await reads.latest(partial(parts.streams.summary, start.parent, is_brief=True))).end is None:
             data = await _end_for(parent.start, start, end, parts) if has_own_key else end.data
             signal = Signalled("", data, parts.wall_clock(), child_id)
             await parts.streams.add(start.parent, parent, signal, f"child {child_id}")

@@ -14,6 +14,7 @@ from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.listener import PostgresListener
 from calliope.stores.postgres.reading.marks import MARKS_WITH_COMMIT_MAX
 from calliope.stores.postgres.writing.relative import RELATIVE_ROWS_MAX
+from calliope.stores.postgres.writing.streams import NEW_IN_A_ROW_MIN
 from calliope.stores.postgres.writing.transactions import COMMITS_ALONE_MIN
 from calliope.stores.rows.event_rows import ROW_EVENTS_MAX
 from calliope.testing.requests import append_of
@@ -67,6 +68,18 @@ async def test_a_lone_writer_takes_one_round_trip_for_known_new_and_old_streams(
         await store.append(append_of(name, tags=("red",)))
     await store.append(append_of("newer", expected_version=0))
     assert statements(proxy) == [1, 2, 2, 1, 1, 1, 1]
+
+
+async def test_after_several_new_streams_the_next_is_taken_for_new_until_that_is_wrong(store, other, proxy):
+    await other.append(append_of("old"))
+    for _ in range(1 + COMMITS_ALONE_MIN):
+        await store.append(append_of("a"))
+    for number in range(NEW_IN_A_ROW_MIN):
+        await store.append(append_of(f"new-{number}"))
+    proxy.reset()
+    replies = [await store.append(append_of(name)) for name in ("newer", "old", "newest")]
+    assert [record.sequence_number for (record,) in replies] == [1, 2, 1]
+    assert statements(proxy) == [1, 1, 2, 2]
 
 
 async def test_a_write_takes_one_round_trip_although_another_process_writes(store, other, proxy):

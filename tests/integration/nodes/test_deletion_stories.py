@@ -1,4 +1,7 @@
-"""The stories of `tests/simulation/deleting`, in real time on SQLite and PostgreSQL."""
+"""The stories of `tests/simulation/deleting`, in real time on SQLite and PostgreSQL.
+
+Only these stores put several changes into one entry, so only here are entries thinned in part.
+"""
 
 from pathlib import Path
 
@@ -20,4 +23,5 @@ async def test_replicas_on_both_stores_delete_exactly_what_was_chosen(seed, tmp_
         (tmp_path / name).mkdir()
         return tmp_path / name
 
-    assert (await tell_on(seed, place_of))["events that had to be left"]
+    print(happened := await tell_on(seed, place_of))
+    assert happened["events that had to be left"]

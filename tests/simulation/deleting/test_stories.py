@@ -16,7 +16,7 @@ from tests.simulation.deleting.stories import tell
 QUICK_SEEDS = 6
 SOAK_SEEDS = 300
 
-EXPECTED = ["exact deletions", "events that had to be gone", "events that had to be left", "thinned entries"]
+EXPECTED = ["exact deletions", "events that had to be gone", "events that had to be left"]
 EXPECTED += ["snapshots with missed events", "streams without their beginning", "crashes before a call of the store"]
 
 

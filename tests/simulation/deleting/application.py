@@ -11,6 +11,7 @@ from typing import Annotated
 from calliope.domain import EVERY_SITE, Decider, Process, ProcessManager, Repository, Send
 from calliope.errors import CalliopeError, EventsRemovedError
 from calliope.personal import Personal
+from calliope.retention.ledger import ledger_of
 from tests.simulation.deleting.machines import Machine, Noted
 
 HALL_ID, PEOPLE_ID, HOME = "x/hall", "y/people", "n0"
@@ -42,7 +43,9 @@ class Application:
         await asyncio.sleep(self._story.calm_seconds)
         for machine in machines:
             self._delivered[machine.name] = set()
-            await self._react(machine, 0.3)
+            # What is deleted before a saga's first run is no loss, so that run must have begun.
+            while not await machine.node.journal.store.list_snapshots("calliope:deleted-causes:process:letters"):
+                await self._react(machine, 1)
 
     async def act(self, machine: Machine) -> None:
         story, number = self._story, next(self._story.numbers)
@@ -71,12 +74,19 @@ class Application:
         assert all(each == people[0] for each in people), "the replicas have different people"
 
     async def _judge_saga(self, machine: Machine, written: set[str]) -> None:
-        for _ in range(60 if machine.name in self._delivered else 0):
-            if machine.name in self._stopped or self._delivered[machine.name] >= written:
-                self._story.happened["sagas that stopped" if machine.name in self._stopped else "complete sagas"] += 1
-                return
-            await self._react(machine, 1)
-        assert machine.name not in self._delivered, f"the saga of {machine.name} has lost commands in silence"
+        name = machine.name
+        if name not in self._delivered:
+            return
+        for seconds in 1, 4, 16:  # a busy machine can need more than a short run
+            if name not in self._stopped and not self._delivered[name] >= written:
+                await self._react(machine, seconds)
+        self._story.happened["sagas that stopped" if name in self._stopped else "complete sagas"] += 1
+        if name not in self._stopped and (lost := written - self._delivered[name]):
+            present = {each.data.text async for each in machine.node.journal.records(types=[Noted], skip_removed=True)}
+            ledger = await ledger_of(machine.node.journal.store)
+            raise AssertionError(
+                f"the saga of {name} lacks {lost}, of which {lost & present} are left: {ledger and ledger.vanished}"
+            )
 
     async def _react(self, machine: Machine, seconds: float) -> None:
         async def deliver(to: str, command: Noted, *, command_id: str) -> None:

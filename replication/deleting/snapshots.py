@@ -7,7 +7,7 @@ This is the only way in which a replica misses events. Its readers must then sto
 """
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 
 from calliope.journal import Journal
 from calliope.retention.everywhere.deleted_rows import note_missed
@@ -30,16 +30,13 @@ class SnapshotDeletions:
         keys: has the blocks.
         rows: knows the keys that the snapshot has changed.
         cut: the snapshot's states contain every operation up to it.
-        is_newcomer: returns whether the journal has yet to catch up with its first member.
 
     Attributes:
         cut: as given.
     """
 
-    def __init__(
-        self, journal: Journal, keys: KeySpace, rows: Rows, cut: VersionVector, is_newcomer: Callable[[], bool]
-    ) -> None:
-        self._journal, self._keys, self._rows, self._is_newcomer = journal, keys, rows, is_newcomer
+    def __init__(self, journal: Journal, keys: KeySpace, rows: Rows, cut: VersionVector) -> None:
+        self._journal, self._keys, self._rows = journal, keys, rows
         self._held = journal.store.vector
         self._filters: bool | None = None
         self.cut = cut
@@ -78,7 +75,6 @@ class SnapshotDeletions:
             count += (block.places & ~places_through(key, held)).bit_count()
             cuts += [_gap(name, span) for name, span in block.cuts.items() if span.number > held]
             wholes += [_gap(name, span) for name, span in block.wholes.items() if span.number > held]
-        wholes = [] if self._is_newcomer() else wholes
         if cuts or wholes:
             await note_missed(self._journal.reader, cuts, wholes, self._journal.now())
         if count:  # that is normal for a replica that was away, and the readers that it concerns raise an error

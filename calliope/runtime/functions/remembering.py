@@ -31,7 +31,7 @@ class _Entry(NamedTuple):
 
 def remembered(compute: Callable[[], bytes], values: list[Any], label: Hashable) -> bytes:
     """Return the digest that `compute` has returned for the same values and an equal label, or call it."""
-    key, kept, objects = [label], [], []
+    key, kept, objects = list[Any]([label]), list[Any](), list[Any]()
     waiting = [*values]
     for value in waiting:
         kind = type(value)

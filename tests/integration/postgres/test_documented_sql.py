@@ -3,6 +3,7 @@
 import re
 from contextlib import aclosing
 from pathlib import Path
+from random import Random
 
 import anyio
 import anyio.to_thread
@@ -10,12 +11,15 @@ import psycopg
 import pytest
 
 from calliope import (
+    Condition,
     Journal,
     JournalFormatError,
+    Query,
     UntypedEvent,
 )
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.client import address as postgres_address
+from calliope.stores.postgres.writing.transactions import COMMITS_ALONE_MIN
 from calliope.testing.requests import append_of
 from tests.helpers.postgres import OwnServer, new_schema, url_of_schema
 from tests.integration.postgres.databases import database
@@ -71,6 +75,30 @@ async def test_roles_need_no_more_than_the_documented_rights(running: OwnServer)
                 group.start_soon(live.run_for_each, seen.append)
                 await journal.event_stream("a", UntypedEvent).persist(UntypedEvent("Happened", 5))
         assert seen == [1, 2, 5]
+
+
+@pytest.mark.event_loops("asyncio")
+@pytest.mark.parametrize("parameters", ["", "&group_commit=yes"])
+async def test_workers_with_the_rights_for_plain_streams_write_in_any_order(
+    running: OwnServer, parameters: str
+) -> None:
+    """The way of a write depends on its size and on the last writes of all workers. No way may need another right."""
+    role, schema, random = new_schema(), new_schema(), Random(1)
+    url = url_of_schema(running.url, schema) + parameters
+    async with stores(url):
+        of(url, documented(0).replace("shop", role).replace("orders", schema))
+        if parameters:
+            of(url, f"GRANT SELECT, INSERT, UPDATE, DELETE ON calliope_offer_1 TO {role}")
+    async with Journal.open(f"{url}&user={role}") as one, Journal.open(f"{url}&user={role}") as other:
+        count = 0
+        for turn in range(16):
+            for step in range(random.choice([1, 2, 3, COMMITS_ALONE_MIN + 2])):
+                stream = (one, other)[turn % 2].event_stream(random.choice(["a", "a", f"b{turn}"]), UntypedEvent)
+                unless = random.choice([None, Condition(Query(tags="blue", types="Other"))])
+                for _ in range(random.choice([1, 2])):
+                    await stream.persist(UntypedEvent("Happened", 1), event_id=f"{turn}-{step}", unless=unless)
+                count += 1
+        assert len(await one.records(event_type=UntypedEvent).run_collect()) == count
 
 
 async def test_the_events_are_divided_into_the_documented_partitions(running: OwnServer) -> None:

@@ -13,6 +13,7 @@ from calliope.retention.closed import set_closed
 from calliope.stores.postgres import PostgresStore
 from calliope.stores.postgres.listener import PostgresListener
 from calliope.stores.postgres.reading.marks import MARKS_WITH_COMMIT_MAX
+from calliope.stores.postgres.writing.planning import USE_INDEXES
 from calliope.stores.postgres.writing.relative import RELATIVE_ROWS_MAX
 from calliope.stores.postgres.writing.streams import NEW_IN_A_ROW_MIN
 from calliope.stores.postgres.writing.transactions import COMMITS_ALONE_MIN
@@ -53,8 +54,11 @@ async def store(proxy: CountingProxy) -> AsyncIterator[PostgresStore]:
 
 
 def statements(proxy: CountingProxy) -> list[int]:
-    """Return the number of statements in each round trip since the last call, unless it only prepares one."""
-    counts = [len(trip.split("; ")) for trip in proxy.trips if trip]
+    """Return the number of statements in each round trip since the last call, unless it only prepares one.
+
+    A statement that only makes the planner's settings does not count. So 1 is "at once", and 2 a relative batch.
+    """
+    counts = [len(trip.removeprefix(f"{USE_INDEXES}; ").split("; ")) for trip in proxy.trips if trip]
     proxy.reset()
     return counts
 

@@ -1,12 +1,14 @@
 """Writes `workflow-marks-1.tar.gz`: a journal and its keys, with what workflows store since 0.16.0.
 
 It has notes of begun work, tags, marks of patches and limits, reports, children with an id and a person, personal
-fields, and the slots of a rejection. The worker was stopped while the steps of Grace and Alan were under way.
+fields, a keyword-only argument, and the slots of a rejection. The worker was stopped while the steps of Grace and Alan
+were under way.
 """
 
 import asyncio
 import tarfile
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Annotated
@@ -52,7 +54,8 @@ async def charge(customer: Customer) -> None:
     raise error
 
 
-async def invoice(run: WorkflowRun, person: str) -> None:
+async def invoice(run: WorkflowRun, person: str, *, month: int) -> None:
+    assert month == 3
     await run.step(charge, await run.step(load, person))
 
 
@@ -62,7 +65,7 @@ def billing_with(limit: int):
 
         async def bill(person: str) -> None:
             try:
-                await run.child(invoice, person, id=f"run {person}", person=person)
+                await run.child(partial(invoice, month=3), person, id=f"run {person}", person=person)
             except OverLimit as refusal:
                 codes.append(refusal.code)
             run.report(Billed(len(codes)))

@@ -2,6 +2,7 @@
 
 import logging
 from dataclasses import dataclass
+from datetime import date
 from functools import partial
 
 import anyio
@@ -18,12 +19,14 @@ from calliope.domain import (
     current_attempt,
     is_replaying,
 )
+from calliope.domain.workflows.core import remarks
 from calliope.domain.workflows.core.lines import UNDER_WAY, Lines
 from calliope.synchronous import SyncJournal
 from tests.helpers.waiting import until
 from tests.unit.domain.workflows.shops import (
     Packed,
     Progress,
+    Vote,
     billing,
     do,
     effects,
@@ -37,6 +40,7 @@ from tests.unit.domain.workflows.shops import (
 pytestmark = pytest.mark.anyio
 
 _logger = logging.getLogger(__name__)
+_adapter = logging.LoggerAdapter(logging.getLogger(f"{__name__}.adapted"))
 
 
 async def test_two_workers_keep_one_limit_for_each_group_and_a_cancelled_workflow_passes_the_line(journal):
@@ -110,6 +114,34 @@ async def test_a_reader_without_code_gets_each_report_once_through_a_restart(jou
     assert [each.id async for each in reader.all(parent="1")] == ["1 a", "1 b", "1 c"]
 
 
+async def announcing(run: WorkflowRun, count: int) -> None:
+    async def announce(number: int) -> None:
+        run.report(Vote(-1))
+        run.report(Vote(number))
+        await run.step(do, str(number))
+
+    await run.gather(*map(announce, range(count)))
+    for each in (Progress(1), Packed(), Progress(2)):
+        run.report(each)
+
+
+async def test_each_branch_keeps_its_report_and_the_last_of_a_union_is_the_last_that_was_made(journal):
+    async with (shop := shop_on(journal, announcing)).running():
+        await shop.execute("1", announcing, 70)
+
+    assert await shop.reports("1", Vote).run_collect() == list(map(Vote, range(70)))
+    assert await shop.progress("1", Progress | Packed) == Progress(2)
+
+
+async def test_more_reports_than_one_commit_takes_park_the_workflow_before_any_step(memory_journal, monkeypatch):
+    monkeypatch.setattr(remarks, "REPORTS_BYTES_MAX", 1_000)
+    async with (shop := shop_on(memory_journal, announcing)).running():
+        with pytest.raises(WorkflowParkedError, match="Pass limit= to the gather"):
+            await shop.execute("1", announcing, 4)
+        assert effects == []
+        await shop.execute("2", announcing, 3)
+
+
 async def test_reports_need_a_workflow_and_a_class(memory_journal):
     shop = shop_on(memory_journal)
     with pytest.raises(UnknownWorkflowError):
@@ -131,6 +163,29 @@ async def test_a_child_never_takes_the_id_of_another_workflow(journal):
         assert ((await shop.status("taken")).parent, effects) == ("1", ["mine"])
 
 
+async def reminder(
+    run: WorkflowRun, customer: str, level: int = 1, *, due: date, is_last: bool = False, **fees: Vote
+) -> str:
+    return f"{customer} {level} {due.year} {is_last} {fees}"
+
+
+async def dunning(run: WorkflowRun, *, years: tuple[int, ...]) -> list[str]:
+    return [await run.child(partial(reminder, due=date(each, 1, 1), post=Vote(2)), "ada") for each in years]
+
+
+async def test_a_start_and_a_child_take_keyword_only_arguments(journal):
+    due = partial(reminder, due=date(2020, 1, 1))
+    async with (shop := shop_on(journal, dunning, reminder)).running():
+        expected = [f"ada 1 {year} False {{'post': Vote(choice=2)}}" for year in (2021, 2022)]
+        assert await shop.execute("1", partial(dunning, years=(2021, 2022))) == expected
+        assert await shop.execute("2", due, "bob") == "bob 1 2020 False {}"
+        assert not await shop.start("2", partial(due, is_last=False, level=1, customer="bob"))
+        with pytest.raises(IdReusedError):
+            await shop.start("2", partial(due, is_last=True), "bob")
+        with pytest.raises(TypeError, match="missing a required keyword-only argument: 'due'"):
+            await shop.start("3", reminder, "bob", 2)
+
+
 @dataclass
 class Attempt:
     number: int
@@ -145,6 +200,7 @@ async def flaky(*, note: str) -> Attempt:
 
 async def chatty(run: WorkflowRun) -> Attempt:
     _logger.warning("begun")
+    _adapter.warning("adapted")
     effects.append(f"replays: {is_replaying()}")
     attempt = await run.step(partial(flaky, note="by keyword"))
     try:
@@ -164,7 +220,7 @@ async def test_a_replay_repeats_no_log_line_and_a_step_knows_its_attempt(memory_
         await shop.signal("1", Packed())
         assert await shop.result("1") == Attempt(3, "by keyword")
 
-    assert [each.message for each in caplog.records if each.name == __name__] == ["begun", "ended"]
+    assert [each.message for each in caplog.records if __name__ in each.name] == ["begun", "adapted", "ended"]
     assert (effects, len(_logger.filters)) == (["replays: False", "replays: True"], 1)
 
 

@@ -11,6 +11,7 @@ import pytest
 from calliope import Journal
 from calliope.copying import CopyRefusedError, back_up, copy_journal, restore
 from calliope.errors import EventsRemovedError
+from calliope.retention.ledger import ledger_of
 from calliope.testing.log_entries import whole_log
 from calliope.verification import verify_journal
 from replication import Node
@@ -56,6 +57,9 @@ async def test_a_stored_sample_has_what_was_left_and_completes_its_work(sample, 
             assert (again._record.writer[-2:], again.is_concurrent) == (".2", False)
             assert any(each.is_thinned for each in await whole_log(node.journal.store))
             assert b"still in the log" in await log_of(node)
+            ledger = await ledger_of(node.journal.store)
+            (gap,), (*_, last) = ledger.vanished, ledger.vanishings["stored.noted"]
+            assert [ledger.vanished_since(gap, head) for head in (last.head, last.head + 1)] == [gap.position, 0]
             assert await node.journal.delete_stream("chat", replicated=True)
         async with Node.open(url, replica_id="berlin", offline=True, settings=settings) as node:
             await node.remove("paris")

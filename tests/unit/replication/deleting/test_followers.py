@@ -6,9 +6,12 @@ import anyio
 import pytest
 
 from calliope import UntypedEvent
-from calliope.domain import EVERY_SITE, ParkedEvents, Retention
+from calliope.domain import EVERY_SITE, InMemory, ParkedEvents, Projection, Retention
+from calliope.domain.reacting.deleted_causes import DeletedCauses
 from calliope.errors import EventsRemovedError
-from tests.unit.replication.deleting.sites import delete, deleting, note, shift_clock
+from calliope.stores.protocol import Page
+from calliope.stores.run import RecordRun
+from tests.unit.replication.deleting.sites import Noted, allow, delete, deleting, note, shift_clock
 from tests.unit.replication.homes.box_office import projection, receptor, run_a_while, saga, sell, settle, texts
 from tests.unit.replication.nodes.operation.clusters import with_virtual_wall_clock
 
@@ -90,6 +93,92 @@ async def test_handled_events_other_types_and_the_time_before_its_first_run_stop
     await settle()
     with pytest.raises(EventsRemovedError):
         await run_a_while(follower(oslo.journal, at_newcomer, home=EVERY_SITE))
+
+
+@each_sender
+@pytest.mark.parametrize("later_deletions", [0, 6])
+@with_virtual_wall_clock
+async def test_a_follower_stops_at_its_backlog_that_is_deleted_after_its_first_run(cluster, follower, later_deletions):
+    berlin, paris = await deleting(cluster, "berlin", "paris")
+    await sell_each(berlin, *"abcdef")
+    await settle()
+    handled = await paris.journal.head()
+    await sell_each(berlin, "unhandled", "before")
+    await delete(berlin, "before")
+    await settle()
+    await begin_without_handling(follower, paris)
+    for stream_id in ["unhandled", *"fedcba"[:later_deletions]]:
+        await delete(berlin, stream_id)
+    await settle()
+    with pytest.raises(EventsRemovedError, match="may lack commands"):
+        await run_a_while(follower(paris.journal, [], home=EVERY_SITE, after=handled))
+    await run_a_while(follower(paris.journal, [], home=EVERY_SITE, skip_removed=True))
+    await run_a_while(follower(paris.journal, [], home=EVERY_SITE))
+
+
+async def begin_without_handling(follower, node) -> None:
+    """Leave what a first run leaves that is killed at once."""
+    await DeletedCauses(node.journal, "process" if follower is saga else "receptor", "mails").begin(is_new=True)
+
+
+@each_sender
+@with_virtual_wall_clock
+async def test_an_accepted_deletion_stays_accepted_when_handled_events_before_it_are_deleted(cluster, follower):
+    berlin, paris = await deleting(cluster, "berlin", "paris")
+    await sell_each(berlin, "handled", "before")
+    await delete(berlin, "before")
+    await settle()
+    await run_a_while(follower(paris.journal, mails := [], home=EVERY_SITE))
+    await delete(berlin, "handled")
+    await settle()
+    await run_a_while(follower(paris.journal, mails, home=EVERY_SITE))
+    assert len(mails) == 1
+
+
+@each_sender
+@with_virtual_wall_clock
+async def test_a_follower_stops_at_a_deletion_of_a_node_that_has_never_had_a_member(cluster, follower):
+    allow(cluster)
+    berlin = await cluster.start("berlin")
+    assert berlin.journal._site.site.awaits_history
+    await run_a_while(follower(berlin.journal, [], home=EVERY_SITE))
+    await sell(berlin, "lost")
+    await delete(berlin, "lost")
+    with pytest.raises(EventsRemovedError, match="Their ids are in the range 'lost'"):
+        await run_a_while(follower(berlin.journal, [], home=EVERY_SITE))
+
+
+@with_virtual_wall_clock
+async def test_a_receptor_stops_at_a_deletion_that_its_page_has_skipped_after_reading_the_head(cluster, monkeypatch):
+    berlin, _ = await deleting(cluster, "berlin", "paris")
+    await run_a_while(receptor(berlin.journal, [], home=EVERY_SITE, prefix="lo"))
+    await sell(berlin, "lost")
+    store, read_all = berlin.journal.store, berlin.journal.store.read_all
+
+    async def in_two_reads(selection, **arguments):
+        if selection.prefix != "lo":
+            return await read_all(selection, **arguments)
+        monkeypatch.undo()
+        head = await berlin.journal.head()
+        await berlin.journal.reader.removals.last(head, 0)  # as any other reader does
+        await delete(berlin, "lost")
+        return Page(RecordRun(), head, head)
+
+    monkeypatch.setattr(store, "read_all", in_two_reads)
+    with pytest.raises(EventsRemovedError, match="may lack commands"):
+        await run_a_while(receptor(berlin.journal, [], home=EVERY_SITE, prefix="lo"))
+
+
+@with_virtual_wall_clock
+async def test_a_newcomer_says_that_it_never_got_the_events_of_a_cut(cluster):
+    berlin, _ = await deleting(cluster, "berlin", "paris", keep_deleted_seconds=1)
+    await sell_each(berlin, *"aa")
+    await berlin.journal.delete_events(stream_id="a", replicated=True)
+    await settle()
+    oslo = await cluster.start("oslo", "berlin")
+    await settle()
+    with pytest.raises(EventsRemovedError, match="such as 'a' were deleted before they had reached this journal"):
+        await run_a_while(projection(oslo.journal, [], home=EVERY_SITE))
 
 
 @each_mover
@@ -206,3 +295,34 @@ async def test_a_projection_goes_on_when_another_site_has_deleted_the_stream_of_
         await ParkedEvents(paris.journal).retry(parked)
         await settle()
     assert (mails, await ParkedEvents(paris.journal).all()) == (["next"], [])
+
+
+@pytest.mark.parametrize("replays", [True, False])
+@with_virtual_wall_clock
+async def test_a_view_with_skip_removed_orders_what_a_cut_has_left_around_a_concurrent_event(cluster, replays, caplog):
+    berlin, paris = await deleting(cluster, "berlin", "paris")
+    await note(berlin, "other", "old", "new")
+    await note(berlin, "meter", "1")
+    await settle()
+    cluster.network.cut("berlin", "paris")
+    await note(paris, "meter", "late")
+    await note(berlin, "meter", "2", "3")
+
+    def viewing(node):
+        view = Projection("view", node.journal, target := InMemory(dict), skip_removed=True)
+        view.on(Noted)(lambda record, rows: rows.setdefault(record.stream_id, []).append(record.data.text))
+        if replays:
+            view.on_replay(lambda stream_id, rows: rows.pop(stream_id, None))
+        return view, target
+
+    views = [viewing(berlin), viewing(paris)]
+    for view, _ in views:
+        await view.catch_up()
+    for stream_id in ("meter", "other"):
+        await berlin.journal.delete_events(stream_id=stream_id, replicated=True)
+    cluster.network.heal()
+    await settle()
+    for view, target in views:
+        await view.catch_up()
+        assert target.view == {"meter": ["late", "3"], "other": ["old", "new"] if replays else ["new"]}
+    assert not [each for each in caplog.records if each.levelname == "WARNING" and "projection" in each.name]

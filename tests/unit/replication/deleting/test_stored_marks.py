@@ -19,7 +19,7 @@ async def test_the_stored_times_and_the_note_keep_their_meaning(tmp_path):
     async with Node.open(path, replica_id="lisbon", settings=Settings(allow_deletions=True)) as lisbon:
         await lisbon.remove("berlin")
         note = await lisbon.journal.snapshots.load_snapshot("calliope:deleted-causes:process:mails", Accepted)
-        assert note.state.position > 7  # after the sales
+        assert note.state.head >= note.state.position > 7  # after the sales
         await delete(lisbon, "5")
         await (moved := receptor(lisbon.journal, mails := [], home="lisbon")).take_over(resume=True)
         async with moved.running():

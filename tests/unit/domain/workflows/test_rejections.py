@@ -60,3 +60,14 @@ def test_an_attribute_that_no_longer_fits_its_type_is_refused(monkeypatch):
 
     with pytest.raises(WorkflowCodeError, match=r"the stored Outvoted\.vote does not fit"):
         Rejections(()).rebuilt(form)
+
+
+@dataclass
+class CardRefused(Rejection):
+    why: str
+    code: int
+
+
+def test_a_dataclass_with_other_fields_than_texts_has_a_text():
+    assert str(CardRefused("no money", 402)) == str(read_back(CardRefused("no money", 402))) == "no money"
+    assert str(Outvoted(Vote(1))) == str(read_back(Outvoted(Vote(1)))) == ""

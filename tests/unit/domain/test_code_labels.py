@@ -161,6 +161,95 @@ def test_what_computes_no_state_or_differs_between_processes_does_not_count(chan
     assert label(PROGRAM.replace(old, new)) == label(PROGRAM)
 
 
+SERVICE = """
+from dataclasses import dataclass
+from typing import Annotated
+import attrs
+import pydantic
+
+@dataclass
+class Happened:
+    cents: int
+
+Credit = Happened | int
+
+class Fees:
+    def of(self, event):
+        return 31
+
+class Discounted(Fees):
+    def __init__(self):
+        self.share = 32
+
+    def of(self, event):
+        return super().of(event) * self.share
+
+class Router:
+    def __init__(self):
+        self.handlers, self.host, self.listeners = {}, "web-1", []
+
+    def on(self, kind):
+        return lambda function: self.handlers.setdefault(kind, function)
+
+    def route(self, event):
+        return self.handlers[type(event)](event), self.host
+
+router = Router()
+router.host = "web-2"
+
+@router.on(Happened)
+def _(event):
+    return 33
+
+@attrs.frozen
+class Price:
+    cents: int = attrs.field(converter=lambda cents: cents // 34)
+
+class Account(pydantic.BaseModel):
+    balance: Annotated[int, pydantic.AfterValidator(lambda cents: cents // 35)] = 0
+
+    @pydantic.field_validator("balance")
+    @classmethod
+    def capped(cls, cents):
+        return min(cents, 36)
+
+class Accounts:
+    def __init__(self, rate, worker):
+        self.rate, self.worker = rate, worker
+        self.decider = self.decide, self.evolve
+
+    def decide(self, command, state):
+        return self.worker, 37
+
+    def evolve(self, state, event):
+        return isinstance(event, Credit), Discounted().of(event), router.route(event), Price(self.rate)
+
+evolve, policy, INITIAL = Accounts(38, "worker-1").evolve, None, Account()
+"""
+
+SERVICE_CHANGES = {
+    "a union of classes": ("| int", "| str", True),
+    "a method that `super` calls": ("31", "1", True),
+    "the constructor of a helper": ("32", "1", True),
+    "a handler in an object with a name in lower case": ("33", "1", True),
+    "a converter of attrs": ("34", "1", True),
+    "a validator in an annotation": ("35", "1", True),
+    "a validator of pydantic": ("36", "1", True),
+    "an attribute that evolve reads": ("38", "1", True),
+    "an attribute that only decide reads": ("worker-1", "worker-2", False),
+    "decide": ("37", "1", False),
+    "a setting in an object with a name in lower case": ("web-2", "web-3", False),
+    "functions that evolve does not reach": ("Router()", "Router()\nrouter.listeners.append(lambda: 1)", False),
+}
+
+
+@pytest.mark.parametrize("change", SERVICE_CHANGES)
+def test_the_label_of_objects_has_only_what_computes_the_state(change):
+    old, new, counts = SERVICE_CHANGES[change]
+    assert SERVICE.count(old) == 1
+    assert (label(SERVICE.replace(old, new)) != label(SERVICE)) is counts
+
+
 @pytest.mark.skipif(MAGIC_NUMBER.hex() != "520e0d0a" or sys.flags.optimize, reason="the digest is that of Python 3.15")
 def test_the_same_code_keeps_its_label_until_the_version_of_the_reader_is_raised():
     """If this fails after a change of the reader, raise `READER_VERSION`. Otherwise an upgrade replays everything."""

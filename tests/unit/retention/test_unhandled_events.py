@@ -153,6 +153,17 @@ async def test_a_parked_partition_keeps_only_its_own_streams(site, bare):
     assert await sweep(site, bare) == own
 
 
+async def test_a_stopped_projection_with_a_parked_partition_keeps_the_new_events_of_all(site, bare, caplog):
+    await write(bare, a=Visited(is_bad=True))
+    with suppress(ProjectionParkedError):
+        await projection(bare, partitions=2).catch_up()
+    await write(bare, **dict.fromkeys("bcdefgh", Visited()))
+    assert await sweep(site, bare) == "abcdefgh"
+    assert ["skip that event" in each for each in warnings_in(caplog)] == [True]
+    await ParkedEvents(bare).skip(*await ParkedEvents(bare).all())
+    assert await sweep(site, bare) == ""
+
+
 async def test_archiving_does_not_wait(site, whole):
     await write(whole, a=Visited(is_bad=True), b=Visited())
     await park(whole)

@@ -40,7 +40,8 @@ async def test_a_rebuild_drops_their_markers(shop, sample, shapes, caplog):
 
 
 async def test_the_query_of_the_upgrade_page_removes_them(shop):
-    (query,) = re.findall(r"\"(SELECT 'DROP [^\"]+)", (TESTS.parent / "docs/production/upgrading.md").read_text())
+    page = TESTS.parent / "docs/reference/details/older-releases.md"
+    (query,) = re.findall(r"\"(SELECT 'DROP [^\"]+)", page.read_text(encoding="utf-8"))
     await shop.deploy(*TABLES)
     await shop.sql(*TALLY["table"], *FILES["witnesses"])
     await shop.sql(*[statement for (statement,) in await shop.sql(query)])

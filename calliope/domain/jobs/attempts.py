@@ -10,8 +10,9 @@ from typing import Any, Generic, TypeVar
 import anyio
 
 from calliope.domain.jobs.events import JobFailed, JobSucceeded
+from calliope.domain.reacting.failures import JOB, waits_for
 from calliope.domain.reacting.grace import with_grace
-from calliope.domain.reacting.outages import Outages, is_journal_away, is_postgres_away
+from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import in_words
 from calliope.domain.reacting.user_calls import finish
 from calliope.domain.unshared import unshared
@@ -75,11 +76,8 @@ class Attempts:
             try:
                 await self._call(function, replace(run, data=unshared(run.data)))
             except Exception as error:
-                if is_journal_away(error):  # the function is not to blame, so this is not an attempt
-                    await self.outages.wait(error)
-                    continue
-                if is_postgres_away(error):
-                    await database.wait(error)
+                if unavailable := waits_for(error, JOB, database.is_outage):
+                    await (self.outages if unavailable == "journal" else database).wait(error)
                     continue
                 error = self.outages.hide(error)
                 _logger.warning("job %r failed, attempt %d of %d", run.job_id, run.attempt, self.count, exc_info=error)

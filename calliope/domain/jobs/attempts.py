@@ -7,14 +7,11 @@ from datetime import datetime
 from functools import partial
 from typing import Any, Generic, TypeVar
 
-import anyio
-
 from calliope.domain.jobs.events import JobFailed, JobSucceeded
 from calliope.domain.reacting.failures import JOB, waits_for
-from calliope.domain.reacting.grace import with_grace
 from calliope.domain.reacting.outages import Outages
 from calliope.domain.reacting.parked import in_words
-from calliope.domain.reacting.user_calls import finish
+from calliope.domain.reacting.time_limit import attempt
 from calliope.domain.unshared import unshared
 from calliope.flow import Backoff, Clock
 
@@ -91,31 +88,6 @@ class Attempts:
                 return JobSucceeded(run.job_id, run.planned)
 
     async def _call(self, function: JobFunction, run: JobRun) -> None:
-        attempt = partial(with_grace, f"job {run.job_id!r}", lambda: finish(function(run)))
-        if self.timeout_seconds is None:
-            await attempt()
-            return
-        call, error = anyio.CancelScope(), None
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(self._cancel_late, call, run, self.timeout_seconds)
-            try:
-                with call:
-                    await attempt()
-            except Exception as raised:  # the task group would wrap it
-                error = raised
-            tasks.cancel_scope.cancel()
-        if error is not None:
-            raise error
-        if call.cancelled_caught:
-            raise TimeoutError(f"the attempt took longer than timeout_seconds ({self.timeout_seconds:g})")
-
-    async def _cancel_late(self, call: anyio.CancelScope, run: JobRun, seconds: float) -> None:
-        await self.clock.sleep(seconds)
-        call.cancel()
-        await self.clock.sleep(seconds)
-        _logger.warning(
-            "job %r was cancelled after timeout_seconds (%g), but its function has not returned."
-            " A function in a thread cannot be interrupted; give its own calls a timeout",
-            run.job_id,
-            seconds,
-        )
+        name = f"job {run.job_id!r}"
+        if late := await attempt(name, partial(function, run), self.timeout_seconds, self.clock, _logger):
+            raise late

@@ -263,6 +263,19 @@ async def test_a_timeout_and_a_race_interrupt_a_step_and_a_blocking_one_gets_its
     assert (len(key), error) == (32, "step do: TimeoutError: the attempt took longer than timeout_seconds (0.01)")
 
 
+async def test_a_step_that_cannot_be_cancelled_is_reported_and_its_late_result_counts(memory_journal, caplog):
+    async def like_a_thread() -> str:
+        with anyio.CancelScope(shield=True):
+            await until(lambda: "step like_a_thread was cancelled after timeout_seconds (0.01), but" in caplog.text)
+        return "late"
+
+    async def impatient(run: WorkflowRun) -> str:
+        return await run.step(like_a_thread, attempts=1, timeout_seconds=0.01)
+
+    async with (shop := shop_on(memory_journal, impatient)).running():
+        assert await shop.execute("1", impatient) == "late"
+
+
 async def test_steps_and_children_write_with_the_correlation_id_of_the_start(memory_journal):
     async def write() -> None:
         await memory_journal.event_stream("votes", Vote).persist(Vote(1))

@@ -13,7 +13,7 @@ from typing import Any
 
 from calliope.limits import PAYLOAD_BYTES_MAX, REQUEST_EVENTS_MAX
 from calliope.personal.keyring import Keyring
-from calliope.personal.marks import Mark, marks_of
+from calliope.personal.marks import MarkedField, marks_of
 
 _COLLECTIONS = (list, tuple, set, frozenset)
 
@@ -31,7 +31,7 @@ Needs = dict[str, Need]
 """The highest need of each subject."""
 
 
-def need_of(mark: Mark, value: Any) -> Need:
+def need_of(mark: MarkedField, value: Any) -> Need:
     """Return what a value needs, given as an object or as plain data."""
     if value is None:
         return Need.NOTHING

@@ -13,7 +13,7 @@ from typing import Any
 from replication.asgi.channel import Channel, Socket
 from replication.asgi.connecting import CutOffError
 from replication.asgi.dialogues import Dialogue, answer_all
-from replication.asgi.key_calls import UPLOAD, Call
+from replication.asgi.key_calls import UPLOAD, Responder
 from replication.engine.files.file import File, checked_file
 from replication.errors import ConnectionLostError
 from replication.keys.arguments import checked_timeout_or_none
@@ -79,11 +79,11 @@ class SharedFiles:
             return str(await dialogue.ask(None))
 
 
-def file_calls(node: Node) -> dict[str, Call]:
+def file_calls(node: Node) -> dict[str, Responder]:
     """Return the node's side of the calls, for `KeyCalls`."""
     return {
-        UPLOAD: Call(partial(_receive, node), is_change=True),
-        _QUESTION: Call(partial(answer_all, answer=partial(_answer, node)), is_change=False),
+        UPLOAD: Responder(partial(_receive, node), is_change=True),
+        _QUESTION: Responder(partial(answer_all, answer=partial(_answer, node)), is_change=False),
     }
 
 

@@ -17,7 +17,7 @@ from calliope.journal import Journal
 _logger = logging.getLogger(__name__)
 
 
-class Mark(NamedTuple):
+class IndexPoint(NamedTuple):
     """A place in both numberings.
 
     Attributes:
@@ -29,7 +29,7 @@ class Mark(NamedTuple):
     position: int
 
 
-BEGINNING = Mark(0, 0)
+BEGINNING = IndexPoint(0, 0)
 
 
 class DerivedIndex:
@@ -46,7 +46,7 @@ class DerivedIndex:
         self._name = f"calliope:derived:{name}:{interval}"
         self._interval = interval
 
-    async def nearest(self, number: int) -> Mark:
+    async def nearest(self, number: int) -> IndexPoint:
         """Return the last mark at or before a number."""
         frontier = await self._load("frontier")
         if frontier is None or frontier.number <= number:
@@ -61,7 +61,7 @@ class DerivedIndex:
         """Return whether a number should have a mark."""
         return number % self._interval == 0
 
-    async def keep(self, mark: Mark) -> None:
+    async def keep(self, mark: IndexPoint) -> None:
         """Save a mark durably. A failure is only logged, because reading works without it."""
         try:
             frontier = await self._load("frontier")
@@ -75,11 +75,11 @@ class DerivedIndex:
                 "%s: the mark at %d was not saved, so it will be read again: %s", self._name, mark.number, error
             )
 
-    async def _load(self, which: str) -> Mark | None:
+    async def _load(self, which: str) -> IndexPoint | None:
         snapshot = await self._journal.snapshots.load_snapshot(f"{self._name}:{which}", int)
-        return None if snapshot is None else Mark(snapshot.sequence_number, snapshot.state)
+        return None if snapshot is None else IndexPoint(snapshot.sequence_number, snapshot.state)
 
-    async def _save(self, which: str, mark: Mark) -> None:
+    async def _save(self, which: str, mark: IndexPoint) -> None:
         await self._journal.snapshots.save_snapshot(
             f"{self._name}:{which}", mark.position, sequence_number=mark.number, keep=1
         )

@@ -91,7 +91,7 @@ class Job:
         """Whether the job is running or will run."""
         return self.running is not None or self.will_run
 
-    def plan(self, now: datetime, late: timedelta) -> Plan:
+    def plan(self, now: datetime, late: timedelta) -> NextAction:
         """Return what to do now about a job that is not running.
 
         Args:
@@ -100,15 +100,15 @@ class Job:
         """
         due = self.next_run
         if due is None or due > now:
-            return Plan(wait_until=due)
+            return NextAction(wait_until=due)
         if self.missed == "all" or due >= now - late:
-            return Plan(start=due)
+            return NextAction(start=due)
         latest = self.schedule.last_until(now) or due
         if self.missed == "once":
-            return Plan(start=latest)
+            return NextAction(start=latest)
         if latest >= now - late:  # the runs before it were missed, this one was not
-            return Plan(start=latest)
-        return Plan(skip_through=latest)
+            return NextAction(start=latest)
+        return NextAction(skip_through=latest)
 
     def follows(self, schedule: Schedule) -> bool:
         """Return whether the job already has this schedule. An interval without a start continues the current one."""
@@ -135,7 +135,7 @@ class Job:
 
 
 @dataclass(frozen=True)
-class Plan:
+class NextAction:
     """What to do next. At most one attribute is set.
 
     Attributes:

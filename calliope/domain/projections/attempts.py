@@ -1,6 +1,6 @@
 """How the transaction of a batch can end, and which records the next attempt takes. Nothing here waits or does I/O.
 
-A *lot* is the records of one transaction. At first it is the whole batch. `Batches` gets one `Outcome` for each lot:
+A *lot* is the records of one transaction. At first it is the whole batch. `Batches` gets a `LotOutcome` for each lot:
 
     outcome             the next lot                                  counts as an attempt of a record
     Committed           the records that are left                     no
@@ -82,7 +82,7 @@ class TransactionFailed:
     """A transaction has failed outside the handlers, for example at its commit. Any of its records may be the cause."""
 
 
-Outcome = Committed | ReplayedTooEarly | Outage | RecordFailed | TransactionFailed
+LotOutcome = Committed | ReplayedTooEarly | Outage | RecordFailed | TransactionFailed
 
 
 @dataclass(frozen=True)

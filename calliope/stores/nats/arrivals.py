@@ -23,7 +23,7 @@ from typing import Protocol
 from calliope.errors import CalliopeError, CorruptJournalError, StorageError
 from calliope.runtime.setbacks import REFUSED, REMEDY, SetbackError
 from calliope.stores.nats.client.errors import NoAnswerError
-from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
+from calliope.stores.nats.client.thread_calls import Crossing, NatsThread, ThreadCall
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.history import NatsHistory
 from calliope.stores.nats.log import Raw
@@ -110,7 +110,9 @@ class Arrivals:
         self._log = log
         self._subjects = subjects
         self._arrived: dict[int, list[StoredRecord]] = {}  # stored but not published, by sequence number
-        self._waiting: list[tuple[int, Call]] = []  # callers in the event loop, each with the message that it waits for
+        self._waiting: list[
+            tuple[int, ThreadCall]
+        ] = []  # callers in the event loop, each with the message that it waits for
         self._awaiting: list[tuple[int, asyncio.Future[None]]] = []  # the same for tasks of this thread
         self._advancing = False  # whether `_advance` is scheduled
         self._filling = False  # whether a task reads the messages that precede those in `_arrived`
@@ -131,7 +133,7 @@ class Arrivals:
             self._arrived[sequence] = records
             self._advance_soon()
 
-    def finish_after(self, sequence: int, call: Call) -> None:
+    def finish_after(self, sequence: int, call: ThreadCall) -> None:
         """Let a caller resume when everything up to a message is published."""
         if sequence <= self.sequence and not self._is_unsure:
             self._crossing.finish(call)

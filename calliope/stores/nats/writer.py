@@ -28,7 +28,7 @@ from calliope.runtime.setbacks import SetbackError
 from calliope.stores.nats.arrivals import Advance, Arrivals
 from calliope.stores.nats.claims import Claims, StaleEndError
 from calliope.stores.nats.client.errors import MessageTooLargeError, NoAnswerError, after_sending, translated
-from calliope.stores.nats.client.thread_calls import Call, Crossing, NatsThread
+from calliope.stores.nats.client.thread_calls import Crossing, NatsThread, ThreadCall
 from calliope.stores.nats.events import NatsEvents
 from calliope.stores.nats.message import WRITING_BYTES, Composition
 from calliope.stores.nats.publishing import Publisher, Single
@@ -54,7 +54,7 @@ class Pending:
     """A request and the call that waits for it."""
 
     request: AppendRequest
-    call: Call
+    call: ThreadCall
     setbacks: int | None = None  # see `Setbacks.known_to_caller`
 
 
@@ -117,7 +117,7 @@ class NatsWriter:
         self._prefix = secrets.token_bytes(WRITER_BYTES)
         self._writings = count()
 
-    def append(self, request: AppendRequest, call: Call, setbacks: int | None = None) -> None:
+    def append(self, request: AppendRequest, call: ThreadCall, setbacks: int | None = None) -> None:
         """Start to write a request. Its caller resumes when the events are stored and published to readers."""
         lane = self._lanes.get(request.stream_id)
         if lane is None:

@@ -36,7 +36,7 @@ Offsets = list[int] | None
 _decode_types = msgspec.msgpack.Decoder(list[int]).decode
 
 
-class Step(NamedTuple):
+class IndexStep(NamedTuple):
     """The entries that extend the index, by type and part, and its new end."""
 
     entries: dict[tuple[int, int], Offsets]
@@ -53,7 +53,7 @@ def start_of(part: int) -> int:
     return part * PART_POSITIONS
 
 
-def next_step(rows: Sequence[tuple[int, int | bytes]], end: int) -> Step:
+def next_step(rows: Sequence[tuple[int, int | bytes]], end: int) -> IndexStep:
     """Return the step for the positions and types of the next rows: all before the part `end`, or `STEP_ROWS`."""
     if len(rows) >= STEP_ROWS:
         last_position, _ = rows[-1]
@@ -76,7 +76,7 @@ def next_step(rows: Sequence[tuple[int, int | bytes]], end: int) -> Step:
         for (number, part), offsets in found.items()
         if part < end
     }
-    return Step(entries, end)
+    return IndexStep(entries, end)
 
 
 def listed_rows(

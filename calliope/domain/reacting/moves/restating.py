@@ -13,7 +13,7 @@ import msgspec
 from calliope.domain.reacting.follower_log import FollowerKind
 from calliope.domain.reacting.moves.claims import Claims
 from calliope.domain.reacting.moves.deleted import name_survivors
-from calliope.domain.reacting.moves.marks import Mark, Series, mark_event, marks_of
+from calliope.domain.reacting.moves.marks import ProgressMark, Series, mark_event, marks_of
 from calliope.domain.reacting.moves.reporting import MARK_ANSWERS_MAX, MARK_ITEMS_MAX
 from calliope.domain.reacting.moves.resuming import reported_series
 from calliope.errors import ExpectedVersionError
@@ -43,7 +43,7 @@ async def restated_marks(
     probe = await mark_after(gone + max(OLD_MARKS_MIN, (count - gone) // 4) - 1)
     if probe is None or not is_old(probe) or not any(map(claims.is_own, (await claims.history())[:1])):
         return None
-    if (newest := msgspec.convert(decode_plain(last.payload), Mark)).has_more:
+    if (newest := msgspec.convert(decode_plain(last.payload), ProgressMark)).has_more:
         return None  # its report is under way
     series = await reported_series(claims)
     await name_survivors(journal, series)
@@ -59,7 +59,7 @@ async def restated_marks(
     return last
 
 
-def _restated(series: Series) -> list[Mark]:
+def _restated(series: Series) -> list[ProgressMark]:
     assert series.mark is not None
     parts = zip_longest(
         batched(series.last.items(), MARK_ITEMS_MAX, strict=False),

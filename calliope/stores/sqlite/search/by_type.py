@@ -16,7 +16,7 @@ import msgspec
 
 from calliope.errors import CorruptJournalError
 from calliope.stores.rows import type_index
-from calliope.stores.rows.type_index import ANY_TYPE, Offsets, Step, listed_rows, next_step, part_of, start_of
+from calliope.stores.rows.type_index import ANY_TYPE, IndexStep, Offsets, listed_rows, next_step, part_of, start_of
 from calliope.stores.sqlite.schema import BLOCK_TABLE
 from calliope.stores.sqlite.search.blocks import has_block_table
 from calliope.stores.sqlite.search.summary import Summary, checked_body, encode_summary
@@ -56,7 +56,7 @@ class TypeIndexer:
         """Return whether a complete part may lack its entries."""
         return self.end < _complete_parts(head)
 
-    def read_step(self, connection: apsw.Connection, head: int) -> tuple[int, Step] | None:
+    def read_step(self, connection: apsw.Connection, head: int) -> tuple[int, IndexStep] | None:
         """Return the end of the index and the step that follows it, if one is due."""
         if not self.is_behind(head):
             return None
@@ -67,7 +67,7 @@ class TypeIndexer:
         except apsw.Error, OSError, CorruptJournalError:  # writing goes on; a search reports the error
             return None
 
-    def save(self, connection: apsw.Connection, end: int, step: Step) -> None:
+    def save(self, connection: apsw.Connection, end: int, step: IndexStep) -> None:
         """Store a step, unless another process was faster. The caller has started a write transaction."""
         if end_of_index(connection) == end:
             if not has_block_table(connection):
@@ -86,13 +86,13 @@ def end_of_index(connection: apsw.Connection) -> int:
     return (numbers_in(_END_KEY, data or b"") or [0])[0]
 
 
-def step_from(connection: apsw.Connection, first: int, end: int) -> Step:
+def step_from(connection: apsw.Connection, first: int, end: int) -> IndexStep:
     """Return the entries of some parts from `first` on, at most up to `end`, as their rows require them."""
     rows = connection.execute(_ROWS, (start_of(first), start_of(end), type_index.STEP_ROWS)).fetchall()
     return next_step(cast(list[tuple[int, int | bytes]], rows), end)
 
 
-def keyed(step: Step) -> dict[int, Offsets]:
+def keyed(step: IndexStep) -> dict[int, Offsets]:
     """Return the entries of a step by their keys."""
     return {
         _key(number, part): offsets if ANY_TYPE < number < TYPES_MAX else None

@@ -83,7 +83,7 @@ _DELETE_LEFT_OFFERS = (
 _logger = logging.getLogger(__name__)
 
 
-class Outcome(NamedTuple):
+class OfferOutcome(NamedTuple):
     """What has become of an offer.
 
     Attributes:
@@ -149,7 +149,9 @@ class GroupCommit:
             return None
         return Offer.of(batch, number, journal_id, self._types, setbacks)
 
-    def commit(self, connection: Connection, offer: Offer, locking: LockStatements, head: int, marked: int) -> Outcome:
+    def commit(
+        self, connection: Connection, offer: Offer, locking: LockStatements, head: int, marked: int
+    ) -> OfferOutcome:
         """Make an offer, and find its outcome. After an error the outcome is unknown, so call `settle` later.
 
         Args:
@@ -176,16 +178,16 @@ class GroupCommit:
         ((places, marks),) = cursor.fetchall()
         if places is None:
             return self.settle(connection, offer, locking)
-        return Outcome(offer.answer(places), marks)
+        return OfferOutcome(offer.answer(places), marks)
 
-    def settle(self, connection: Connection, offer: Offer, locking: LockStatements) -> Outcome:
+    def settle(self, connection: Connection, offer: Offer, locking: LockStatements) -> OfferOutcome:
         """Return the records of an offer, or make it void."""
         asked = {"me": self._writer_id, "number": offer.number}
         rows = fetched(connection, _SETTLE.format(declared=locking.declared), asked)
         if not any(is_written for is_written, _ in rows):
-            return Outcome([])
+            return OfferOutcome([])
         # A second statement, because the first one does not see the rows of a commit for which it has waited.
-        return Outcome(offer.answer(places_of(connection, self._writer_id, offer.place_count)))
+        return OfferOutcome(offer.answer(places_of(connection, self._writer_id, offer.place_count)))
 
     def close(self, connection: Connection) -> None:
         """Delete the offers that this writer has left in the server."""

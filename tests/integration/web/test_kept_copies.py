@@ -13,6 +13,7 @@ from replication import EndOfPresent
 from replication.asgi import copies, shared_updates
 from replication.asgi.channel import Channel
 from replication.asgi.copies import NOWHERE, Copies, OutdatedCopyError, plain_value
+from replication.asgi.messages import ChangedValue
 from replication.keys.states.trail import Trail
 from replication.keys.states.typed_state import TypedState
 from tests.integration.web.shared_workers import folder as folder
@@ -119,7 +120,7 @@ def test_a_copy_that_does_not_reach_the_nodes_state_is_dropped(fault):
     assign(1, form)
     sent = [each.to_bytes() for each in operations[-2 if fault == "an old operation" else -1 :]]
     version = before if fault == "another version" else form.version
-    plain = form.type_name, sent, "other" if fault == "another log" else "web", NOWHERE, version.to_dict()
+    plain = ChangedValue(form.type_name, sent, "other" if fault == "another log" else "web", NOWHERE, version.to_dict())
     with pytest.raises(OutdatedCopyError):
         kept.received("form", plain, kept.of("form"))
     assert kept.of("form") is None

@@ -10,7 +10,7 @@ import pytest
 from calliope.errors import CorruptJournalError, CorruptRecordError, StorageFullError
 from calliope.stores.replica_store import StoredState
 from calliope.stores.sqlite import SqliteStore
-from calliope.stores.sqlite import writer as sqlite_writer
+from calliope.stores.sqlite import advance as sqlite_advance
 from calliope.stores.sqlite.files.page_checksums import VFS_NAME
 from calliope.stores.sqlite.log_reader import SqliteLogReader, log_state
 from calliope.stores.versioned import log_entry
@@ -119,7 +119,7 @@ async def test_a_failed_commit_changes_nothing(tmp_path: Path, anyio_backend: st
 async def test_entries_that_do_not_fit_into_the_tail_are_read_in_pages(
     tmp_path: Path, anyio_backend: str, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(sqlite_writer, "FOREIGN_LOG_BYTES_MAX", 1_000)
+    monkeypatch.setattr(sqlite_advance, "FOREIGN_LOG_BYTES_MAX", 1_000)
     first, second = [await SqliteStore.open(tmp_path / "journal.db") for _ in range(2)]
     try:
         await first.use_log("berlin~1")

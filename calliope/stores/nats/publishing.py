@@ -15,8 +15,9 @@ import msgspec
 from nats.aio.msg import Msg
 
 from calliope.errors import StorageError
-from calliope.stores.nats.client.connection import Check, NatsConnection, Published
+from calliope.stores.nats.client.connection import Check, NatsConnection
 from calliope.stores.nats.client.errors import WRONG_LAST_SEQUENCE, ServerError, refusal
+from calliope.stores.nats.client.sizes import Published
 from calliope.stores.nats.log import EXPECTED_LAST
 from calliope.stores.retry import Pauses
 

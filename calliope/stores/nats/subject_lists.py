@@ -12,7 +12,7 @@ import json
 from dataclasses import dataclass
 
 from calliope.runtime.recent import Recent
-from calliope.stores.nats.client.connection import ANSWER_OVERHEAD_BYTES
+from calliope.stores.nats.client.sizes import ANSWER_OVERHEAD_BYTES
 from calliope.stores.nats.log import ANSWER_MESSAGES_MAX, NatsLog
 from calliope.stores.nats.mark import Place, end_of, holds
 from calliope.stores.nats.stream_info import StreamInfo, stream_info
@@ -64,7 +64,7 @@ class SubjectLists:
             CorruptJournalError: the list is too long for a leaf node, and one of its messages is damaged.
         """
         log = self._log
-        if log.connection.is_behind_leaf:
+        if log.connection.sizes.is_behind_leaf:
             info = await log.info(subject)
             if (found := await self._updated(subject, info)) is not None:
                 return found
@@ -85,7 +85,7 @@ class SubjectLists:
     async def _fits(self, subject: str, total: int) -> bool:
         """Return whether the server's answer with a list of `total` subjects fits into `max_payload`."""
         connection = self._log.connection
-        room, wanted = connection.max_payload - ANSWER_OVERHEAD_BYTES, min(total, _ANSWER_SUBJECTS)
+        room, wanted = connection.sizes.max_payload - ANSWER_OVERHEAD_BYTES, min(total, _ANSWER_SUBJECTS)
         count, step = 0, room // _LONGEST_BYTES
         while count + step < wanted:
             if step <= 0:

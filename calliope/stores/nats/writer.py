@@ -178,7 +178,7 @@ class NatsWriter:
     def new_composition(self, stream_id: str, version: int) -> Composition:
         """Return an empty composition, with bytes that identify it among all messages."""
         writing = self._prefix + next(self._writings).to_bytes(WRITING_BYTES - WRITER_BYTES, "big")
-        return Composition(stream_id, version, writing, self.publisher.connection.part_bytes_max)
+        return Composition(stream_id, version, writing, self.publisher.connection.sizes.part_bytes_max)
 
     def write_soon(self, lane: _StreamLane) -> None:
         """At the end of the loop's turn, write what a lane has, together with other lanes."""
@@ -253,7 +253,7 @@ class _StreamLane:
         if not chosen or not composition.is_one_message:
             return None
         (message,) = composition.messages()
-        if len(message) > self._writer.publisher.connection.bytes_max:
+        if len(message) > self._writer.publisher.connection.sizes.bytes_max:
             return None  # only the other path checks the exact size
         self._arrived = others
         self._tried = _Tried(composition, chosen)

@@ -209,7 +209,7 @@ async def test_a_list_that_fits_reads_no_messages_and_nor_does_any_list_at_the_c
         async with Journal.open(url) as journal:
             scanned.clear()
             assert await stream_ids(journal) == ids[:count]
-            assert (scanned, journal.store._connection.is_behind_leaf) == ([], server is small_leaf)
+            assert (scanned, journal.store._connection.sizes.is_behind_leaf) == ([], server is small_leaf)
 
 
 async def test_a_kept_list_is_read_again_if_a_restore_has_left_as_many_other_subjects(centre, small_leaf):

@@ -141,7 +141,9 @@ class NatsCommits:
             NoAnswerError: no server answered. If the commit was sent, the outcome is unknown.
         """
         subject = self._subjects.log_of_events if commit.has_events else self._subjects.log_of_others
-        messages = [(subject, message) for message in messages_of(commit, self._publisher.connection.part_bytes_max)]
+        messages = [
+            (subject, message) for message in messages_of(commit, self._publisher.connection.sizes.part_bytes_max)
+        ]
         last = await self._publisher.publish(messages, after.last, pauses, among=self._subjects.log)
         if last is None:
             return None

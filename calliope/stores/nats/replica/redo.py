@@ -131,7 +131,7 @@ class Redo:
         if len(self._ends) >= ENDS_REMEMBERED_MAX:
             self._ends.clear()
         changes = _changes_of(commit)
-        bytes_max = self._publisher.connection.part_bytes_max
+        bytes_max = self._publisher.connection.sizes.part_bytes_max
         additions = list(_additions(changes, dict(commit.first_numbers), bytes_max))
         records = await self._add(additions)
         await self._note(commit, changes, versions, is_repeated=not records)
@@ -151,7 +151,7 @@ class Redo:
 
     def is_divided(self, commit: Commit) -> bool:
         """Return whether a commit's events need several messages in one stream, so that only some may be stored."""
-        bytes_max = self._publisher.connection.part_bytes_max
+        bytes_max = self._publisher.connection.sizes.part_bytes_max
         by_stream = sorted(_changes_of(commit), key=lambda change: change.stream_id)
         additions = list(_additions(by_stream, dict(commit.first_numbers), bytes_max))
         return len(additions) > len(commit.first_numbers)

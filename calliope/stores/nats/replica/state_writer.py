@@ -158,7 +158,7 @@ class StateWriter:
 
     async def _published(self, commit: int, state: StoredState, expected: int) -> _Stored | None:
         """Store the parts of a state, then its note; return None if the expected message is not the subject's last."""
-        parts, room = 0, self._publisher.connection.part_bytes_max - len(state.type_name.encode()) - _FIELDS_BYTES
+        parts, room = 0, self._publisher.connection.sizes.part_bytes_max - len(state.type_name.encode()) - _FIELDS_BYTES
         if len(state.body) > min(PART_BYTES, room):
             subject_of = partial(self._subjects.of_state_part, state.key, commit)
             parts = len(await store_parts(self._publisher, self._notes, subject_of, state.body))

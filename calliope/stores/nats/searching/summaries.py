@@ -55,7 +55,9 @@ class NatsSummaries:
     async def add(self, note: SummaryNote, follows: int) -> None:
         """Store a note, unless another process has stored one after the note with the sequence number `follows`."""
         data = msgspec.msgpack.encode(note)
-        if len(data) > self._publisher.connection.part_bytes_max:  # searches read this block; later ones get summaries
+        if (
+            len(data) > self._publisher.connection.sizes.part_bytes_max
+        ):  # searches read this block; later ones get summaries
             data = msgspec.msgpack.encode(note._replace(summary=b""))
         await self._publisher.publish(
             [(self._subjects.of_summary(note.block), data)], follows, among=self._subjects.summaries

@@ -12,9 +12,9 @@ async def forget(a, b, key="k"):
     await send(b.store, a.store)
     await a.replicator.delete(key)
     await a.replicator.update(NOTICE, Text, Text.clear)  # a text, so that this log never forgets it
-    updating, state = a.replicator._machinery.updating, await a.replicator._keys.state(key)
+    machinery, state = a.replicator._machinery, await a.replicator._keys.state(key)
     endings = {writer: ending_of(state.current.shown, writer) for writer in state.current.shown.version}
-    batch = updating._committing.gathering
-    updating._add_forgetting(batch, state, state.current, endings, forgets_itself=True)
+    batch = machinery.updating.gathering
+    machinery._forgetting._add_forgetting(batch, state, state.current, endings, forgets_itself=True)
     await batch.outcome()
     await settle(a)

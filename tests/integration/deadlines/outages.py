@@ -16,7 +16,7 @@ from typing import Any
 import anyio
 
 from calliope import Journal, StorageError
-from calliope.personal.keyring import CHECK_SECONDS
+from calliope.personal.key_cache import CHECK_SECONDS
 from calliope.runtime.which_loop import in_trio
 from replication import Node, Settings
 from replication.transports.protocol import Transport

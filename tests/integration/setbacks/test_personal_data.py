@@ -7,7 +7,7 @@ from calliope import Journal
 from calliope.domain import Projection
 from calliope.domain.sql_view import SqlView
 from calliope.inspection import wait_until_forgotten
-from calliope.personal import keyring
+from calliope.personal import key_cache
 from tests.helpers import postgres
 from tests.integration.setbacks.programs import Enrolled, enrol
 
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.parametrize("servers", [postgres], 
 
 
 async def test_waiting_writes_are_encrypted_again_if_their_key_is_lost(servers, monkeypatch):
-    monkeypatch.setattr(keyring, "CHECK_SECONDS", 3_600)  # so that both are encrypted while the server is down
+    monkeypatch.setattr(key_cache, "CHECK_SECONDS", 3_600)  # so that both are encrypted while the server is down
     url, event = servers.main.url, Enrolled("ben", "ben@example.org")
     async with Journal.open(url, keys=url, durability="relaxed") as journal, anyio.create_task_group() as tasks:
 
@@ -31,7 +31,7 @@ async def test_waiting_writes_are_encrypted_again_if_their_key_is_lost(servers, 
 
 
 async def test_a_key_that_its_own_server_has_lost_is_not_used_again(servers, monkeypatch, tmp_path):
-    monkeypatch.setattr(keyring, "CHECK_SECONDS", 0)
+    monkeypatch.setattr(key_cache, "CHECK_SECONDS", 0)
     async with Journal.open(tmp_path / "club.db", keys=servers.main.url) as journal:
         await servers.back_up()
         await enrol(journal, "ben")

@@ -13,7 +13,8 @@ from calliope import Journal, RecordedEvent
 from calliope.domain import AtLeastOnce, Decider, JournalOffsets, Projection, Repository
 from calliope.domain.sql_transaction import SqlTransaction
 from calliope.domain.sql_view import SqlView
-from calliope.personal.keyring import CHECK_SECONDS, Keyring
+from calliope.personal.key_cache import CHECK_SECONDS
+from calliope.personal.keyring import Keyring
 from calliope.stores.opening import opener
 from tests.property.club.interruptions import Process, point
 from tests.property.club.model import Happened, Joined, Line, Visited, line_of

@@ -2,7 +2,7 @@
 
 import pytest
 
-from calliope.personal import forgetting, key_file, keyring, view_list
+from calliope.personal import forgetting, key_cache, key_file, keyring, view_list
 from calliope.personal.view_list import ListedView, ViewList
 from tests.unit.personal.people import Happened, Registered, opened
 from tests.unit.personal.replicas import agree, emails, has_forgotten, people
@@ -19,6 +19,7 @@ def _low_limits(monkeypatch):
     monkeypatch.setattr(forgetting, "KEYS_AT_ONCE", 3)
     monkeypatch.setattr(forgetting.in_portions, "__defaults__", (3,))
     monkeypatch.setattr(key_file, "IDS_AT_ONCE", 2)
+    monkeypatch.setattr(key_cache, "KEYS_REMEMBERED_MAX", 2)
     monkeypatch.setattr(keyring, "KEYS_REMEMBERED_MAX", 2)
 
 

@@ -13,7 +13,8 @@ from anyio.to_thread import run_sync
 from calliope import Journal
 from calliope.errors import KeyStoreError
 from calliope.personal import Key, KeyFile
-from calliope.personal.keyring import CHECK_SECONDS, FORGOTTEN, Keyring, UnknownKeyError
+from calliope.personal.key_cache import CHECK_SECONDS
+from calliope.personal.keyring import FORGOTTEN, Keyring, UnknownKeyError
 from tests.unit.personal.people import ADA, Happened, Registered, opened
 
 ROOT = Path(__file__).parents[3]

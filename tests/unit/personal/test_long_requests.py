@@ -4,7 +4,8 @@ import pytest
 
 from calliope import StorageError
 from calliope.personal import KeyFile, cipher
-from calliope.personal.keyring import CHECK_SECONDS, FORGOTTEN, Keyring
+from calliope.personal.key_cache import CHECK_SECONDS
+from calliope.personal.keyring import FORGOTTEN, Keyring
 from tests.unit.personal.people import ADA, Registered, opened
 
 EVENTS = [Registered("ada", ADA, str(number)) for number in range(10)]

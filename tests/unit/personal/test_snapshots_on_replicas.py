@@ -67,7 +67,7 @@ async def test_a_state_is_not_saved_if_a_person_is_forgotten_while_it_is_compute
         return await save(*arguments)
 
     monkeypatch.setattr(SharedSnapshots, "save", after_forgetting)
-    monkeypatch.setattr("calliope.personal.keyring.CHECK_SECONDS", 3_600)  # this process does not notice by itself
+    monkeypatch.setattr("calliope.personal.key_cache.CHECK_SECONDS", 3_600)  # this process does not notice by itself
     async with cluster.journal("a") as journal:
         await register(SimpleNamespace(journal=journal, replica_id="a"), ADA, GRACE, "c", "d")
         assert await snapshots_in(journal, "people") == []

@@ -15,7 +15,7 @@ import apsw
 import pytest
 
 from calliope import CorruptJournalError, Journal, StorageError, event
-from calliope.personal import Personal, keyring
+from calliope.personal import Personal, key_cache
 from calliope.personal.key_file import KeyFile
 from calliope.personal.key_store import KEY_ID_BYTES, SECRET_BYTES, Key
 from calliope.stores.sqlite import SqliteStore
@@ -236,7 +236,7 @@ class Joined:
 @pytest.mark.parametrize("is_replicated", [False, True])
 @pytest.mark.parametrize("lose", [Path.unlink, lambda keys: copy_with_backup_api(keys.with_name("backup"), keys)])
 async def test_no_event_gets_a_key_that_is_left_only_in_memory(path, monkeypatch, lose, is_replicated):
-    monkeypatch.setattr(keyring, "CHECK_SECONDS", math.inf)
+    monkeypatch.setattr(key_cache, "CHECK_SECONDS", math.inf)
     KeyFile(path.with_name("backup")).close()
     async with Journal.open(path, keys=path.with_name("keys.db")) as journal:
         replicated = partial(journal.replicated_event_stream, replica_id="a", follows="observed")
@@ -249,7 +249,7 @@ async def test_no_event_gets_a_key_that_is_left_only_in_memory(path, monkeypatch
 
 
 async def test_a_key_of_another_process_that_a_restore_takes_away_is_not_used_again(path, monkeypatch):
-    monkeypatch.setattr(keyring, "CHECK_SECONDS", math.inf)
+    monkeypatch.setattr(key_cache, "CHECK_SECONDS", math.inf)
     keys = path.with_name("keys.db")
     KeyFile(path.with_name("backup")).close()
     async with Journal.open(path, keys=keys) as journal:

@@ -3,7 +3,7 @@
 
 def has_paused_gossip(node) -> bool:
     """Return whether the next gossip round of a node is more than an hour away."""
-    return node._engine._ticks_at > node._engine._clock() + 3600
+    return node._engine._ticks._ticks_at > node._engine._clock() + 3600
 
 
 def is_all_stable(node) -> bool:

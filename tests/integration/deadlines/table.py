@@ -297,8 +297,8 @@ QUICK = Settings(gossip_interval_seconds=0.05, garbage_bytes=0)
 
 
 async def until_the_protocol_has_stored_its_facts(node: Node) -> None:
-    engine, round_at = node._engine, node._engine._ticks_at
-    await until(lambda: engine._ticks_at > round_at and node._core._parts.stability._is_stored)
+    engine, round_at = node._engine, node._engine._ticks._ticks_at
+    await until(lambda: engine._ticks._ticks_at > round_at and node._core._parts.stability._is_stored)
     await engine._lane.wait_for_facts()
 
 

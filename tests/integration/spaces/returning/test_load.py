@@ -7,7 +7,7 @@ import pytest
 
 from replication.core.forks.checksums import FACT_PREFIX
 from replication.core.stability import Stability
-from replication.engine import engine, write_queue
+from replication.engine import ticks, write_queue
 from tests.helpers.insides import has_paused_gossip, is_all_stable, open_spaces_of
 from tests.helpers.waiting import until
 from tests.integration.spaces.hubs import PATIENCE, QUICK, add, admitted, device, hub_in
@@ -33,7 +33,7 @@ async def test_checksums_wait_over_a_restart_and_are_stored_before_their_entries
 
 
 async def test_both_ends_rest_when_they_agree_and_a_silence_begins_when_the_connection_ends(tmp_path, monkeypatch):
-    monkeypatch.setattr(engine, "QUIET_ROUNDS", 10**5)
+    monkeypatch.setattr(ticks, "QUIET_ROUNDS", 10**5)
     monkeypatch.setattr("replication.core.members.silence.MOMENTS_A_SUSPICION", 10**9)
     settings = replace(QUICK, suspect_after_seconds=10**4, dead_after_seconds=10**5)
 
@@ -72,7 +72,7 @@ async def test_entries_queue_after_an_arrival_and_keep_their_space_awake(tmp_pat
 
 
 async def test_a_hub_rests_longer_than_its_device_and_still_counts_it_as_heard(tmp_path, monkeypatch):
-    monkeypatch.setattr(engine, "HUB_ROUNDS", 10**5)
+    monkeypatch.setattr(ticks, "HUB_ROUNDS", 10**5)
     async with hub_in(tmp_path) as hub:
         [secret] = await admitted(hub, "acme", "ana")
         async with hub.space("acme") as space, device(hub, "acme", "ana", secret) as ana:

@@ -1,4 +1,4 @@
-"""How a node finds its peers (`discovery.py`) and stays connected to them (`links.py`).
+"""How a node finds its peers (`discovery.py`), dials them (`links.py`) and serves their connections (`serving.py`).
 
 Start reading at `links.py`.
 """

@@ -34,7 +34,7 @@ class Replica:
         self.history.append(what)
 
     def diallers(self) -> list[str]:
-        return [link.dialled_by for link in self.links._links.values()]
+        return [link.dialled_by for link in self.links._serving.links.values()]
 
 
 async def test_two_peers_that_dial_each_other_at_once_keep_one_two_way_connection():

@@ -9,7 +9,8 @@ import pytest
 from calliope.flow import Backoff
 from calliope.runtime.background_tasks import single_error
 from calliope.testing import ManualClock
-from replication.connections.links import ADDRESSES_MAX, SIMULTANEOUS_SECONDS, Links
+from replication.connections.links import ADDRESSES_MAX, Links
+from replication.connections.serving import SIMULTANEOUS_SECONDS
 from replication.errors import PeerError
 from replication.transports.memory import MemoryNetwork
 from replication.transports.protocol import Connection
@@ -312,7 +313,7 @@ async def test_an_error_of_our_own_ends_the_run(network, clock):
         raise LookupError("a bug of ours")
 
     a, b = Peer(network, clock, "a", "A"), Peer(network, clock, "b", "B", "A")
-    a.links._on_connection = serve
+    a.links._serving._on_connection = serve
     with pytest.raises(LookupError, match="a bug of ours"), single_error():
         async with running(clock, a, b):
             await anyio.sleep_forever()

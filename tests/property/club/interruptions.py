@@ -18,6 +18,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 from calliope.domain import sql_view
 from calliope.domain.outbox.table import Table
 from calliope.domain.reacting import leader_election
+from calliope.domain.views.batch import rebuild_copy
 from calliope.domain.views.engines import engine
 from calliope.domain.views.switching import purging
 from calliope.personal.keyring import Keyring
@@ -111,6 +112,7 @@ def interruptible() -> Iterator[None]:
                 patch.setattr(owner, name, _after_point(getattr(owner, name)))
         patch.setattr(AsyncConnection, "commit", commit_after_point)
         patch.setattr(sql_view, "remove_file", remove_if_alive)
+        patch.setattr(rebuild_copy, "remove_file", remove_if_alive)
         patch.setattr(leader_election, "this_program", lambda: getattr(_running.get(), "name", "an operator"))
         patch.setattr(leader_election, "is_gone", lambda name: name not in _busy)
         patch.setattr(leader_election, "LOOK_SECONDS", 0.02)

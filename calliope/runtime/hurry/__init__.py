@@ -7,5 +7,6 @@ A thread gives up the GIL at each system call and SQL statement, and must win it
   waiting thread is awake. That restarts the thread's interval, so no interval helps against very short turns. Instead
   the loop pauses (`calls.py`).
 
-Neither happens in a process that is not busy.
+Neither happens in a process that is not busy. While many journals of one loop are busy, their threads also take turns
+(`floor.py`).
 """

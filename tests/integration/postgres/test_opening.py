@@ -45,7 +45,7 @@ async def test_a_schema_with_other_tables_or_a_newer_journal_is_not_changed(runn
     async with Journal.open(url):
         pass
     of(url, "UPDATE journal SET format = 99")
-    with pytest.raises(JournalFormatError, match="a journal of format 99; this version of Calliope reads up to 5"):
+    with pytest.raises(JournalFormatError, match="a journal of format 99; this version of Calliope reads up to 6"):
         await PostgresStore.open(url)
     schema = new_schema()
     of(running.url, f"CREATE SCHEMA {schema}; CREATE TABLE {schema}.journal (headline text)")

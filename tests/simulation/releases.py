@@ -20,6 +20,9 @@ from tests.integration.releases.driver import LAST_RELEASE, checked_out
 
 _IMPORT = re.compile(r"\b(from|import) (calliope|replication)\b(?!\.errors\b)")
 
+_FILE_LAYER = re.compile(r'"(calliope-page-checksums|calliope-impatient)"')
+"""SQLite knows these by name, in the whole process. With the same names, all later tests would use the old ones."""
+
 
 class Release:
     """The parts of a release that start a node."""
@@ -42,7 +45,8 @@ def last_release(folder: Path) -> Iterator[Release]:
     for package in ("calliope", "replication"):
         for file in (folder / "original" / package).rename(folder / f"last_{package}").rglob("*.py"):
             text = _IMPORT.sub(r"\1 last_\2", file.read_text(encoding="utf-8"))
-            file.write_text(text.replace('import_module(f"calliope.', 'import_module(f"last_calliope.'), "utf-8")
+            text = text.replace('import_module(f"calliope.', 'import_module(f"last_calliope.')
+            file.write_text(_FILE_LAYER.sub(r'"last-\1"', text), "utf-8")
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(folder)
         try:

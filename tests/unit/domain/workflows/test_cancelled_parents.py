@@ -84,3 +84,14 @@ def test_the_board_holds_a_child_back_until_the_owner_has_left_its_cancelled_par
         states.append(board.holds_back("2", child, lambda: states.append("woken")))
 
     assert states == [False, True, True, "woken", "woken", False]
+
+
+def test_a_child_stays_held_back_if_a_worker_stops_while_it_passes_the_cancellation_on():
+    board, child = Board("me", lambda _: True), History(Started("child", b"", 0, parent="1"))
+    changes = [Started("main", b"", 0), Requested("cancel"), Claimed("old"), Released(0), Claimed("me"), Released(None)]
+    states = []
+    for number, change in enumerate(changes, 1):
+        board.note("1", change, number)
+        states.append(board.holds_back("2", child, lambda: None))
+
+    assert states == [False, True, True, True, True, False]

@@ -210,3 +210,31 @@ async def test_opening_waits_for_the_commit_of_another_process(tmp_path: Path, m
     held = opening._held
     monkeypatch.setattr(opening, "_held", lambda connection, journal_id: held(MeetingACommit(connection), journal_id))
     assert await count_of(tmp_path / "journal.db") == 2
+
+
+@pytest.mark.parametrize("suffix", ["-wal", "-shm"])
+async def test_opening_goes_on_when_another_process_closes_and_deletes_the_log(tmp_path: Path, monkeypatch, suffix):
+    path = tmp_path / "journal.db"
+    await persist(path, 2)
+    other, may = connected(path, VFS_NAME), opening.may
+    other.execute("SELECT * FROM meta").fetchall()
+    were_there = []
+
+    def may_after_the_close(file: Path, mode: int) -> bool:
+        if file.name.endswith(suffix):
+            were_there.append(file.exists())
+            close_quietly(other)
+            were_there.append(file.exists())
+        return may(file, mode)
+
+    monkeypatch.setattr(opening, "may", may_after_the_close)
+    assert await count_of(path) == 2
+    assert were_there == [True, False]
+
+
+async def test_closing_and_verifying_go_on_when_a_log_is_deleted_just_after_it_was_seen(tmp_path: Path, monkeypatch):
+    exists = Path.exists
+    async with Journal.open(tmp_path / "journal.db") as journal:
+        await journal.event_stream("s", UntypedEvent).persist(EVENT)
+        monkeypatch.setattr(Path, "exists", lambda path: path.name.endswith("-wal") or exists(path))
+    assert verify_journal(tmp_path / "journal.db").event_count == 1

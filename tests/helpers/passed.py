@@ -12,6 +12,7 @@ The files that failed last time run first.
 """
 
 import json
+import os
 import re
 import subprocess
 from collections import Counter
@@ -27,10 +28,14 @@ FAILED = "failed"
 
 READ_EVERYTHING = ("tests/architecture/", "tests/unit/test_rotation.py")
 
+MEASURED_AFTERWARDS = {"CONTRIBUTING.md", "tests/helpers/seconds.json"}
+"""These get the times of a check, and only the tests of the repository itself read them."""
+
 _BESIDE = re.compile(r"(docs|examples|notebooks|benchmarks)/|(.*/)?[^/]+\.md$|mkdocs\.yml$")
 _NAMES_BESIDE = re.compile(
     r"""\b(examples|notebooks|benchmarks)["'./]|from (examples|benchmarks) |\bdocs["'/]|\.md["']"""
 )
+_VARIABLE = re.compile(r"FULL|PYTEST_ADDOPTS|CALLIOPE_TEST_\w+")
 _MODULE = re.compile(r"\btests(?:[./]\w+)+")
 _IMPORT_FROM = re.compile(r"from (tests[.\w]*) import (\([^)]*\)|.*)")
 
@@ -71,13 +76,21 @@ def keys_of_files(root: Path) -> dict[str, str]:
         return hash_of(reached, shared, beside if any(read(name)[1] for name in reached) else "")
 
     tests = {name for name in blobs if name.startswith("tests/") and fnmatch(Path(name).name, "test_*.py")}
-    others = set(filter(_BESIDE.match, blobs))
-    everything, shared, beside = hash_of(blobs), hash_of(blobs.keys() - tests - others), hash_of(others)
+    rest = blobs.keys() - tests - MEASURED_AFTERWARDS
+    others = set(filter(_BESIDE.match, rest))
+    everything, shared, beside = hash_of(blobs), hash_of(rest - others), hash_of(others)
     return {file: key_of(file) for file in tests}
 
 
+def _name_of_run(config: pytest.Config) -> str:
+    """Return a hash of the arguments and variables that decide which tests of a file run, and how."""
+    arguments = re.sub(r"(^| )-n \d+", "", " ".join(config.invocation_params.args))
+    variables = sorted((name, value) for name, value in os.environ.items() if value and _VARIABLE.fullmatch(name))
+    return sha256(repr([arguments, variables]).encode()).hexdigest()[:16]
+
+
 class Passed:
-    """A plugin for pytest. Each command line has its own notes, because another one selects other tests of a file."""
+    """A plugin for pytest. Each kind of run has its own notes."""
 
     def __init__(self, config: pytest.Config, folder: Path) -> None:
         self._root = config.rootpath
@@ -87,7 +100,7 @@ class Passed:
         if self._is_worker:
             self._left_out, self._first = map(set, config.workerinput["passed"])
             return
-        self._path = folder / f"{sha256(repr(config.invocation_params.args).encode()).hexdigest()[:16]}.json"
+        self._path = folder / f"{_name_of_run(config)}.json"
         self._notes = json.loads(self._path.read_text(encoding="utf-8")) if self._path.exists() else {}
         self._keys = keys_of_files(self._root)
         self._left_out = {file for file, key in self._keys.items() if self._notes.get(file) == key}
@@ -114,20 +127,28 @@ class Passed:
     def pytest_xdist_node_collection_finished(self, ids: list[str]) -> None:
         self._open = self._open or Counter(map(_file_of, ids))
 
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        """With workers, the other tests of a file run although one of its classes cannot be collected."""
+        if report.failed and not self._is_worker:
+            self._note_failure(_file_of(report.nodeid))
+
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if self._is_worker:
             return
         file = _file_of(report.nodeid)
         self._open[file] -= report.when == "teardown"
         if report.failed:
-            self._failed.add(file)
-            self._note(file, FAILED)
+            self._note_failure(file)
         elif not self._open[file] and file not in self._failed and file in self._keys:
             self._note(file, self._keys[file])
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         if self._left_out and session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
             session.exitstatus = pytest.ExitCode.OK
+
+    def _note_failure(self, file: str) -> None:
+        self._failed.add(file)
+        self._note(file, FAILED)
 
     def _note(self, file: str, result: str) -> None:
         self._notes[file] = result

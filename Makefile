@@ -48,7 +48,8 @@ OLDER_TESTS := -o testpaths="tests/integration/outbox tests/integration/reaching
 	$(addprefix --ignore=tests/integration/,outbox/test_psycopg.py outbox/test_relays.py reaching/test_behind_a_pooler.py)
 
 POSTGRES_TESTS := -o testpaths="tests/contract/test_postgres_store.py \
-	$(addprefix tests/integration/,postgres reaching failover setbacks backups journals domain views outbox)"
+	$(addprefix tests/integration/,postgres reaching failover setbacks backups journals domain views outbox)" \
+	-k "postgres or psycopg or asyncpg or not (sqlite or nats or memory)"
 
 LOWEST_TESTS := -o testpaths="tests/unit tests/contract"
 # Versions of psycopg differ in how they wait, so the lowest one also meets a server that is frozen or stopped.
@@ -123,7 +124,7 @@ soak:  ## the long tests, and the lowest versions
 newer: $(VENV)/.has-dev  ## selected tests of PostgreSQL, and the long tests, on the newest PostgreSQL
 	$(WITH_NEWEST_POSTGRES) && { $(MAKE) postgres VARIANTS=selected; status=$$?; $(MAKE) long && exit $$status; }
 
-postgres: $(VENV)/.has-dev  ## the folders with most tests of PostgreSQL, without the long tests
+postgres: $(VENV)/.has-dev  ## the folders with most tests of PostgreSQL, without other stores and the long tests
 	$(PYTEST) --dist worksteal -m "not soak" $(POSTGRES_TESTS) $(ARGS)
 
 # glibc keeps freed memory instead of returning it, so that large buffers cause fewer page faults.

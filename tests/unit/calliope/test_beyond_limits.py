@@ -93,6 +93,7 @@ def test_a_block_with_more_tags_than_a_summary_names_is_searched_for_every_tag(m
     assert all(summary.may_contain(Selection(tags=frozenset({tag}))) for tag in IDS)
 
 
+@pytest.mark.slow
 async def test_a_file_that_is_too_large_for_cleaning_its_pages_still_removes_events(tmp_path, monkeypatch):
     monkeypatch.setattr(page_checksums, "CLEANED_FILE_BYTES_MAX", 0)
     async with Journal.open(tmp_path / "j.db", durability="relaxed") as journal:

@@ -56,6 +56,7 @@ async def test_a_call_that_waits_is_not_cancelled_with_the_caller_of_its_thread(
     assert answers == [42]
 
 
+@pytest.mark.slow
 async def test_an_iterator_that_waits_ends_with_the_caller_of_its_thread():
     seen, has_ended = [], threading.Event()
 
@@ -83,6 +84,7 @@ async def test_the_loop_of_a_bridge_knows_its_own_library_whatever_the_caller_ru
     assert work() == await anyio.to_thread.run_sync(work) == 1
 
 
+@pytest.mark.slow
 def test_a_call_ends_if_its_loop_closes_before_it_has_run():
     async def own_bridge():
         return bridge_to_this_loop()

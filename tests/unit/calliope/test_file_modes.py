@@ -53,6 +53,7 @@ async def sell(folder):
         return modes_in(folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_mknod", [True, False])
 async def test_new_journals_and_views_are_for_their_owner_and_group(tmp_path, monkeypatch, has_mknod):
     def refuse(*_):
@@ -66,6 +67,7 @@ async def test_new_journals_and_views_are_for_their_owner_and_group(tmp_path, mo
     assert (tmp_path / "shop.db").stat().st_nlink == 1
 
 
+@pytest.mark.slow
 async def test_files_that_an_operator_has_shared_stay_shared(tmp_path):
     await sell(tmp_path)
     for path in tmp_path.iterdir():

@@ -101,6 +101,7 @@ class TestInAnotherTask:
     async def test_a_node_is_left(self):
         await in_another_task(Node.open("memory://", replica_id="berlin", listen="127.0.0.1:0"))
 
+    @pytest.mark.slow
     async def test_an_error_is_raised_where_the_block_is_left(self):
         block = owned(fails)
         await asyncio.create_task(block.__aenter__())

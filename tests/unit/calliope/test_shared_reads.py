@@ -39,6 +39,7 @@ async def test_callers_that_come_during_a_read_share_the_next_one():
     assert disk.results == [1] + [2] * 49
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cancelled_count", [1, 2])
 async def test_the_others_go_on_if_the_reader_and_the_next_caller_are_cancelled(cancelled_count):
     disk, scopes = Disk(), [anyio.CancelScope() for _ in range(4)]
@@ -55,6 +56,7 @@ async def test_the_others_go_on_if_the_reader_and_the_next_caller_are_cancelled(
             assert disk.results == [disk.read_count] * (4 - cancelled_count)
 
 
+@pytest.mark.slow
 async def test_after_a_cancelled_read_the_caller_with_the_latest_deadline_reads():
     async def read(number: int) -> None:
         readers.append(number)

@@ -33,6 +33,7 @@ def change(value, random):
         value.add(element)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")  # about twins
 @pytest.mark.parametrize("crdt_type", [GSet, ORSet, RWSet, TwoPhaseSet, RGA, LWWMap])
 def test_stored_elements_and_values_give_the_same_changes(crdt_type):

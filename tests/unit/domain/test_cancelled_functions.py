@@ -255,6 +255,7 @@ async def test_invalid_stop_seconds_are_refused(journal: Journal, seconds: objec
         await projection(journal, absorb, stop_seconds=seconds)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", WORKERS)
 async def test_a_stop_respects_a_shield_and_cancels_after_it(journal: Journal, make: Any) -> None:
     steps, client = [], Client(absorb)

@@ -128,6 +128,7 @@ async def test_a_renamed_personal_field_is_reported_without_keys(tmp_path):
 LETTERS = make_dataclass("Letters", [("a", int, 0), ("b", int, 0)])
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(st.sets(st.sampled_from("abxy")), min_size=1, max_size=2), min_size=1, max_size=4))
 def test_the_report_follows_the_rule_in_any_order_of_events(pages):
     renamed = RenamedFields()

@@ -76,6 +76,7 @@ async def test_unreadable_events_are_reported_once_with_a_position_and_a_remedy(
     assert [word for word in words if word not in problem] == []
 
 
+@pytest.mark.slow
 async def test_a_second_reason_is_found_behind_many_events_with_a_first_one(journal):
     class Counted(pydantic.BaseModel):
         count: int
@@ -105,6 +106,7 @@ async def test_replicated_events_are_checked(journal):
     assert "'notes'" in problem
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, PAGE_RECORDS_MAX + 1])
 async def test_personal_data_need_no_keys_and_do_not_hide_a_renaming(tmp_path, count):
     marked = Annotated[str, Personal("customer")]
@@ -138,6 +140,7 @@ async def test_it_needs_classes(journal, classes):
         await check_code(journal, *classes)
 
 
+@pytest.mark.slow
 async def test_its_memory_does_not_grow_and_it_reports_progress(tmp_path):
     peaks, steps = [], []
     async with Journal.open(tmp_path / "sales.db") as journal:

@@ -78,6 +78,7 @@ async def test_a_command_that_was_parked_after_the_list_was_made_is_added_until_
         assert await commands.added_to([]) == []
 
 
+@pytest.mark.slow
 @pytest.mark.event_loops("asyncio")
 async def test_an_event_and_its_process_find_each_other_after_a_backlog(monkeypatch):
     monkeypatch.setattr(related, "NEAR_EVENTS", 10)

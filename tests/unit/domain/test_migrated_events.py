@@ -63,6 +63,7 @@ async def handled(follower, node, **options):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follower", [receptor, manager, projection])
 @pytest.mark.parametrize("prefix", ["", "new-"])
 async def test_a_follower_handles_each_event_once(tmp_path, follower, prefix):
@@ -70,6 +71,7 @@ async def test_a_follower_handles_each_event_once(tmp_path, follower, prefix):
         assert await handled(follower, berlin, prefix=prefix) == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follower", [receptor, manager, projection])
 async def test_a_site_without_the_originals_gets_the_copies(tmp_path, follower):
     async with (
@@ -80,6 +82,7 @@ async def test_a_site_without_the_originals_gets_the_copies(tmp_path, follower):
         assert await handled(follower, lisbon) == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 async def test_a_projection_that_asks_for_the_tag_gets_the_copies(tmp_path):
     async with migrated(tmp_path) as berlin:
         assert await handled(projection, berlin, tags="migrated") == [1, 2, 4]

@@ -112,6 +112,7 @@ async def test_partitions_without_a_worker_are_counted(journal):
         await until_shown(journal, [("projection", NAME, 1, 2)])
 
 
+@pytest.mark.slow
 async def test_a_silent_worker_stops_counting_and_the_next_one_deletes_its_note(journal, time):
     sample = json.loads(SAMPLE.read_text())
     note = StoredSnapshot(sample["id"], 1, StoredType(*sample["type"]), time(), bytes.fromhex(sample["payload"]))

@@ -56,6 +56,7 @@ async def forget_checkpoints(journal) -> None:
         await journal.snapshots.delete_snapshots(f"calliope:{kind}:mails/checkpoint")
 
 
+@pytest.mark.slow
 @each_follower
 async def test_a_skip_is_refused_while_an_attempt_goes_on(journal, follower):
     await write(journal, "bad", "good")
@@ -80,6 +81,7 @@ async def test_a_skip_is_refused_if_the_attempt_for_which_it_waits_succeeds(jour
     assert post.sent == ["bad"]
 
 
+@pytest.mark.slow
 @each_follower
 async def test_no_attempt_follows_a_skip_during_one_that_fails(journal, follower, monkeypatch):
     await write(journal, "bad")
@@ -125,6 +127,7 @@ async def test_the_attempt_of_a_start_counts_too(journal):
         gate.set()
 
 
+@pytest.mark.slow
 @pytest.mark.event_loops("asyncio")
 async def test_a_worker_that_a_skip_took_for_dead_does_not_commit(journal, tmp_path, monkeypatch):
     await write(journal, "bad", "good")

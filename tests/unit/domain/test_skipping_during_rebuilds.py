@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 TABLE = "CREATE TABLE IF NOT EXISTS letter (name TEXT)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["catch_up", "rebuild"])
 @pytest.mark.parametrize("has_passed", [False, True])
 async def test_a_skip_of_an_event_that_the_old_worker_parks_holds(memory_journal, tmp_path, call, has_passed):

@@ -56,6 +56,7 @@ async def test_workers_that_start_during_a_slow_commit_elect_one(fleet, commit):
     assert [name for name, _ in billed] == ["1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["saga", "receptor"])
 @pytest.mark.parametrize("stalls", [[9], [14.5], [40], [9] * 12], ids=["9 s", "14.5 s", "40 s", "12 times 9 s"])
 @with_fleet
@@ -73,6 +74,7 @@ async def test_stalls_during_a_slow_delivery_repeat_no_command(fleet, kind, stal
     assert [name for name, _ in billed] == ["1", "2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "seconds"), [("saga", 8), ("receptor", LOST_SECONDS + 1)])
 @with_fleet
 async def test_a_worker_that_freezes_during_a_stall_is_replaced_after_it(fleet, kind, seconds):
@@ -100,6 +102,7 @@ async def begin_long_job(fleet, runners):
     await asyncio.sleep(3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stalls", [[25], [33], [100], [31] * 6], ids=str)
 @pytest.mark.parametrize("renewal_delay", [0, 9])
 @with_fleet

@@ -11,6 +11,7 @@ from tests.helpers.waiting import until
 pytestmark = pytest.mark.anyio
 
 
+@pytest.mark.slow
 async def test_a_blocking_handler_leaves_the_loop_free_and_its_errors_count(memory_journal):
     calls, may_return = [], threading.Event()
     projection = Projection("mails", memory_journal, AtLeastOnce(calls, JournalOffsets(memory_journal)))

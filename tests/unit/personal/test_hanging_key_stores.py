@@ -22,6 +22,7 @@ pytestmark = pytest.mark.anyio
 QUICK = ("personal persist", "personal query", "save_snapshot")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_quick", [True, pytest.param(False, marks=pytest.mark.slow)])
 async def test_calls_return_while_an_own_key_store_hangs(is_quick, tmp_path):
     vault = Vault()
@@ -40,6 +41,7 @@ async def abandon(call: Callable[[], Awaitable[object]], once: Callable[[], obje
         tasks.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "call"),
     [
@@ -63,6 +65,7 @@ async def test_a_question_is_not_asked_again_while_its_abandoned_call_runs(metho
         await call(journal)
 
 
+@pytest.mark.slow
 async def test_a_call_that_hangs_does_not_hold_up_other_keys():
     vault, is_stuck, answers = Vault(), threading.Event(), threading.Event()
     async with Journal.open("memory://", keys=vault) as journal:
@@ -78,6 +81,7 @@ async def test_a_call_that_hangs_does_not_hold_up_other_keys():
             answers.set()
 
 
+@pytest.mark.slow
 async def test_closing_waits_for_an_abandoned_call_and_lets_no_other_begin():
     vault = Vault()
     journal = await Journal.open("memory://", keys=vault).__aenter__()
@@ -103,6 +107,7 @@ async def test_closing_waits_for_an_abandoned_call_and_lets_no_other_begin():
     assert vault.asked == []
 
 
+@pytest.mark.slow
 async def test_a_late_answer_is_used_unless_a_key_was_destroyed_meanwhile():
     vault = Vault()
     async with Journal.open("memory://", keys=vault) as journal:
@@ -138,6 +143,7 @@ async def test_an_answer_from_before_an_outage_does_not_keep_a_destroyed_key_in_
     assert found == [""]
 
 
+@pytest.mark.slow
 async def test_the_people_of_cancelled_writers_get_no_keys_later():
     vault = Vault()
     async with Journal.open("memory://", keys=vault) as journal:

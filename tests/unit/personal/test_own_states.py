@@ -81,10 +81,12 @@ NAMING = {
 }
 
 
+@pytest.mark.slow
 async def test_a_snapshot_is_erased_with_its_person_and_no_other(tmp_path):
     await check_own_states(partial(opened, tmp_path))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", NAMING)
 async def test_a_mark_counts_at_any_depth(tmp_path, place):
     state, state_type = NAMING[place]
@@ -97,6 +99,7 @@ async def test_a_mark_counts_at_any_depth(tmp_path, place):
     assert not files_with(ADA, tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "state_type"), [(Customer("ada", ADA), Customer), ({"ada": ADA}, dict[str, Email])])
 async def test_a_mark_that_names_no_person_uses_the_keys_of_the_events_or_that_for_anybody(tmp_path, state, state_type):
     async with opened(tmp_path) as journal:
@@ -113,6 +116,7 @@ async def test_a_mark_that_names_no_person_uses_the_keys_of_the_events_or_that_f
     assert not files_with(ADA, tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", [Order("ada", ""), holding(list[Email], [""]), Model(customer_id="ada", email=None)])
 async def test_a_replacement_value_gives_a_forgotten_person_no_new_key(tmp_path, state):
     async with opened(tmp_path) as journal:

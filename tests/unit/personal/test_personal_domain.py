@@ -114,6 +114,7 @@ def passing_on_in_a_process(journal, deliver):
     return ProcessManager(journal, "mails", process, events=Invited, commands=Invited, deliver=deliver)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("worker", [passing_on_in_a_receptor, passing_on_in_a_process])
 async def test_a_worker_that_passes_on_an_erased_field_gives_the_person_no_new_key(tmp_path, worker):
     delivered: list[Invited] = []

@@ -99,6 +99,7 @@ async def test_a_command_without_marks_fails(journal):
         await stored(journal, "event-parked")
 
 
+@pytest.mark.slow
 async def test_a_service_is_away(journal, caplog):
     errors, delivered = [ConnectionError(f"cannot send to {ADA}")], anyio.Event()
 

@@ -215,6 +215,7 @@ async def parcels(journal, way="stream", **settings):
     return projection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["stream", "aggregate"])
 async def test_a_handler_that_looks_up_personal_data_parks_its_event_after_one_call(tmp_path, way):
     async with opened(tmp_path) as journal:
@@ -224,6 +225,7 @@ async def test_a_handler_that_looks_up_personal_data_parks_its_event_after_one_c
         assert len(projection.target.view) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("way", "keeps"), [("no", True), ("command", True), ("forget", True), ("stream", False)])
 async def test_a_handler_that_keeps_no_personal_data_goes_on(tmp_path, way, keeps, caplog):
     async with opened(tmp_path) as journal:

@@ -48,6 +48,7 @@ async def encrypted_fields(journal, way, screened):
 WAYS = pytest.mark.parametrize("way", ["plain", "together", "replicated", "carried"])
 
 
+@pytest.mark.slow
 @WAYS
 async def test_a_forgotten_person_gets_no_key_for_them(tmp_path, way):
     async with opened(tmp_path) as journal:
@@ -59,6 +60,7 @@ async def test_a_forgotten_person_gets_no_key_for_them(tmp_path, way):
         assert await journal.forget("ada") == 0
 
 
+@pytest.mark.slow
 @WAYS
 async def test_those_of_a_new_or_returned_person_are_encrypted(tmp_path, way):
     revealing = {"is_positive", "doses", "born"}

@@ -51,6 +51,7 @@ async def test_messages_arrive_in_order_and_both_ends_know_the_other(network):
     assert (far.replica_id, far.peer_address) == ("berlin", "a")
 
 
+@pytest.mark.slow
 async def test_a_sender_waits_while_the_peer_does_not_read(network):
     near, far = await two_ends(network)
     for _ in range(QUEUE_MESSAGES_MAX):
@@ -77,6 +78,7 @@ async def test_messages_sent_before_closing_are_read_before_the_error(network):
         await near.receive()
 
 
+@pytest.mark.slow
 async def test_a_reader_that_waits_learns_that_the_link_was_cut(network):
     near, far = await two_ends(network)
     async with anyio.create_task_group() as group:

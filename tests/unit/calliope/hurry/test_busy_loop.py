@@ -95,6 +95,7 @@ async def test_a_loop_that_is_busy_pauses_until_a_call_in_a_thread_ends(monkeypa
         await (run_in_thread(wait, abandon_on_cancel=True) if kind == "shared" else Threads(1).run(wait))
 
 
+@pytest.mark.slow
 async def test_pauses_that_no_thread_uses_become_rare(monkeypatch, pauses, looks):
     pretend_shares(monkeypatch, 1, 1)
     with calls.Hurried():

@@ -67,6 +67,7 @@ async def test_events_and_commands(tmp_path, crossings):
         assert await crossings(lambda: accounts.execute(next(ids), 1)) == {"read": 2, "write": 1}
 
 
+@pytest.mark.slow
 async def test_a_command_with_its_view(tmp_path, crossings):
     async with Journal.open(tmp_path / "shop.db") as journal, SqlView(tmp_path / "view.db", TABLE) as view:
         accounts = Repository(journal, Decider(0, lambda amount, _: Added(amount), lambda total, _: total + 1), Added)

@@ -3,12 +3,14 @@
 import asyncio
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from calliope.stores.nats.history import last_that, moment
 
 
+@pytest.mark.slow
 @given(st.integers(0, 200), st.integers(0, 200))
 def test_the_last_message_that_stayed_is_found(low: int, length: int) -> None:
     for stayed in {low, low + length // 2, low + length}:

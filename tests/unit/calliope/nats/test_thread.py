@@ -4,9 +4,12 @@ import asyncio
 import threading
 from contextlib import suppress
 
+import pytest
+
 from calliope.stores.nats.client.thread_calls import NatsThread
 
 
+@pytest.mark.slow
 def test_the_thread_ends_although_a_task_drops_its_first_cancellation():
     async def stubborn():
         has_begun.set()

@@ -71,6 +71,7 @@ async def until_indexed(store: SqliteStore) -> None:
             await anyio.sleep(0.005)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("selection", [RARE_TYPE, WITH_COMMON_TAG])
 async def test_a_search_reads_only_the_rows_of_a_rare_type_and_the_newest_part(
     path: Path, visited: set[int], selection: Selection
@@ -102,6 +103,7 @@ async def test_a_search_is_right_without_the_index_and_has_it_built(path: Path, 
     assert (visited, damages_of(path)) == (RARE_AND_NEWEST_ROWS, [])
 
 
+@pytest.mark.slow
 async def test_each_commit_adds_one_step_and_reads_it_without_the_lock(path: Path, monkeypatch: pytest.MonkeyPatch):
     execute(path, WITHOUT_INDEX)
     steps, step_from = [], by_type.step_from
@@ -117,6 +119,7 @@ async def test_each_commit_adds_one_step_and_reads_it_without_the_lock(path: Pat
     assert steps == [(0, False), (6, False), (11, False)]
 
 
+@pytest.mark.slow
 async def test_a_large_batch_is_indexed_by_its_own_commit(path: Path):
     async with await opened(path) as store:
         await store.append_jointly(JointAppend([append_of("a")] * 2 * PART))
@@ -143,6 +146,7 @@ async def test_damaged_entries_hide_nothing(path: Path):
         assert await positions(store, RARE_TYPE) == RARE_PLACES
 
 
+@pytest.mark.slow
 async def test_a_row_with_damaged_types_is_reported_by_a_search(path: Path):
     execute(path, f"{WITHOUT_INDEX}; UPDATE event SET type = x'c1' WHERE position = 150")
     async with await opened(path) as store:
@@ -151,6 +155,7 @@ async def test_a_row_with_damaged_types_is_reported_by_a_search(path: Path):
             await everything(store, RARE_TYPE)
 
 
+@pytest.mark.slow
 async def test_verification_finds_a_missing_entry(path: Path):
     execute(path, f"DELETE FROM event_block WHERE block = {-(2**51) + 3 * 2**37 + 333 // PART}")
     assert damages_of(path) == ["index of types for positions 328 to 335: it does not include all of their events"]
@@ -165,6 +170,7 @@ async def test_types_with_high_numbers_are_found(path: Path, monkeypatch: pytest
         assert await positions(store, RARE_TYPE) == RARE_PLACES
 
 
+@pytest.mark.slow
 async def test_entries_are_deleted_with_the_last_row_of_their_part(path: Path):
     async with await opened(path) as store:
         assert await store.delete_stream("s-0")

@@ -74,6 +74,7 @@ async def test_a_journal_whose_log_grows_during_each_usual_checkpoint(path, monk
         assert LIMIT_BYTES < log_bytes(path) < 1.5 * LIMIT_BYTES
 
 
+@pytest.mark.slow
 async def test_a_journal_whose_writers_each_commit_only_once(path):
     async with aclosing(await SqliteStore.open(path, durability="relaxed")):
         for _ in range(50):
@@ -89,6 +90,7 @@ async def test_a_lone_writer_never_needs_the_lock_for_a_checkpoint(path, restart
     assert restarts == []
 
 
+@pytest.mark.slow
 async def test_a_long_reader_costs_few_waits_and_the_log_shrinks_after_it(path, restarts, monkeypatch):
     monkeypatch.setattr(log_limit, "READERS_MILLISECONDS", 1)
     async with aclosing(await SqliteStore.open(path, durability="relaxed")) as store:
@@ -112,6 +114,7 @@ def test_a_key_file(path):
         assert len(keys.subjects()) == 100
 
 
+@pytest.mark.slow
 @pytest.mark.event_loops("asyncio")
 async def test_a_view(path):
     async with Journal.open("memory://") as journal, SqlView(path, "CREATE TABLE IF NOT EXISTS scan (page)") as view:
@@ -127,6 +130,7 @@ async def test_a_view(path):
             assert log_bytes(path) < 1.5 * LIMIT_BYTES
 
 
+@pytest.mark.slow
 def test_a_commit_beside_a_long_reader_succeeds_and_leaves_the_settings_as_they_were(path, restarts):
     limit = log_limit.LogLimit()
     with closing(sqlite3.connect(path, timeout=7)) as writer, closing(sqlite3.connect(path)) as reader:

@@ -70,6 +70,7 @@ async def test_a_reader_refuses_a_restored_file(path, tmp_path, restore, new, be
                     await reader.head()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("read_only", "restore"), [(True, replace), (False, replace), (False, copy_with_backup_api)])
 async def test_a_waiting_live_query_gets_the_error(path, tmp_path, read_only, restore):
     await count_of(tmp_path / "backup.db", after_adding=3)
@@ -231,6 +232,7 @@ async def test_an_error_that_keeps_its_cursor_keeps_no_reader_in_the_past(path, 
     assert not caplog.records
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_restored", [False, True])
 async def test_a_forgotten_session_is_no_sign_of_a_restore(path, tmp_path, is_restored, caplog):
     async with Journal.open(path) as journal:
@@ -265,6 +267,7 @@ async def test_a_view_confirms_no_position_of_a_replaced_file(path, tmp_path, re
             await view.wait_for(3, timeout=60)
 
 
+@pytest.mark.slow
 async def test_a_live_query_that_cannot_read_a_restored_copy_is_logged(path, tmp_path, caplog):
     copy_with_backup_api(tmp_path / "backup.db", tmp_path / "copy.db")
     async with Journal.open(path, read_only=True) as journal, anyio.create_task_group() as tasks:
@@ -276,6 +279,7 @@ async def test_a_live_query_that_cannot_read_a_restored_copy_is_logged(path, tmp
     assert "restart this process" in caplog.text
 
 
+@pytest.mark.slow
 async def test_nothing_is_acknowledged_after_a_copy_of_sqlites_tools_has_overwritten_the_file(path, tmp_path):
     copy_with_backup_api(tmp_path / "backup.db", tmp_path / "copy.db")
     async with Journal.open(path) as journal:

@@ -58,6 +58,7 @@ class TestTheWriteAheadLog:
         log.unlink()
         assert any(damage.endswith(", but 36 was acknowledged") for damage in damages_of(crashed))
 
+    @pytest.mark.slow
     def test_frames_that_were_never_committed_are_not_damage(self, crashed: Path, log: Path) -> None:
         """A transaction that was cut off, or undone and partly overwritten, leaves frames with this log's salts."""
 
@@ -89,6 +90,7 @@ class TestTheWriteAheadLog:
         (damage,) = damages_of(crashed)
         assert damage.endswith("is damaged, so everything committed from there on is lost")
 
+    @pytest.mark.slow
     def test_other_changes_that_were_cut_off_are_found(self, crashed: Path, log: Path) -> None:
         """The last commit of the journal is a snapshot, so no event is missing."""
         change(log, lambda data: data.__delitem__(slice(len(data) - FRAME_BYTES, None)))

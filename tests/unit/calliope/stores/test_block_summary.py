@@ -2,6 +2,8 @@
 
 from random import Random
 
+import pytest
+
 from calliope.stores.record import Selection
 from calliope.stores.rows.block_summary import ID_RANGES_MAX, BlockSummary, digests, id_ranges, whole_summaries
 
@@ -10,6 +12,7 @@ def summary_of(stream_ids: list[str]) -> BlockSummary:
     return BlockSummary(0, 9, 10, 20, id_ranges(stream_ids), digests({"Paid"}), digests({"red"}))
 
 
+@pytest.mark.slow
 def test_every_beginning_of_every_stream_id_is_found() -> None:
     random = Random(1)
     for common in ("", "x" * 43, "x" * 60):

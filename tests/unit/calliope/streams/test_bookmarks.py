@@ -231,6 +231,7 @@ async def delete_readings(journal, times):
         await journal.delete_events(stream_id="readings")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_event_kept", [True, False])
 async def test_its_event_decides_when_a_restored_journal_has_forgotten_a_removal(tmp_path, monkeypatch, is_event_kept):
     monkeypatch.setattr("calliope.retention.stamps.NOTES_KEPT", 1)
@@ -263,6 +264,7 @@ async def test_a_running_query_continues_if_a_store_reports_more_than_it_has_los
         assert [record.data.number for record in await inlet.pull(9)] == [2, 3]
 
 
+@pytest.mark.slow
 async def test_a_query_whose_file_is_restored_fails_and_its_next_start_says_why(tmp_path):
     path = tmp_path / "shop.db"
     async with Journal.open(path) as journal:

@@ -40,6 +40,7 @@ async def test_each_write_succeeds_or_fails_for_itself() -> None:
         assert [event.text async for event in journal.event_stream("first", Noted).query()] == ["first"]
 
 
+@pytest.mark.slow
 async def test_cancellation_reaches_all_that_run() -> None:
     cancelled = []
 

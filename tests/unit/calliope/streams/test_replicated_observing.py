@@ -138,6 +138,7 @@ async def test_a_concurrent_event_that_arrives_is_a_conflict(two: list[Journal])
             assert skus(reply.concurrent_updates) == ["concurrent"], "a conflict that was yielded is not observed"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reads_first", ["the query", "conflicts"])
 async def test_a_conflict_is_reported_even_if_a_live_query_of_the_handle_has_yielded_it(
     two: list[Journal], reads_first: str

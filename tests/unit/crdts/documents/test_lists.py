@@ -35,6 +35,7 @@ def test_true_is_not_the_item_one_and_a_change_to_a_float_is_stored():
     assert repr(document.value) == "[True, 'a', 1.0]"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("save", [concurrently, by_form])
 def test_steps_keep_their_order_whichever_of_them_two_writers_reword(save):
     start = [*"abcd"]

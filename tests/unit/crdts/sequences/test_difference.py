@@ -3,6 +3,7 @@
 from itertools import pairwise
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -26,6 +27,7 @@ def smallest_size(old: str, new: str) -> int:
     return len(old) + len(new) - 2 * row[-1]
 
 
+@pytest.mark.slow
 @given(texts, texts)
 def test_the_changes_are_the_smallest(old, new):
     edits = edits_between(old, new)

@@ -25,6 +25,7 @@ def delta_of(words, formats):
         yield {"insert": " "}
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(st.lists(st.tuples(st.sampled_from(FORMATS), st.booleans()), min_size=1, max_size=8))
 def test_replacing_any_words_keeps_the_attributes_of_each_place(places):

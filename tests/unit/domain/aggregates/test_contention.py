@@ -22,6 +22,7 @@ class Sold:
 SELLING = Decider(0, lambda seats, _: Sold(seats), lambda sold, event: sold + event.seats)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("together", [1, 5])
 @with_fleet
 async def test_commands_that_reach_the_workers_in_turn_are_refused_only_at_first(fleet, together):
@@ -48,6 +49,7 @@ async def test_a_worker_that_keeps_its_aggregate_soon_stops_reading_first(fleet)
     assert fleet.reads == reads
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [Repository, Decisions])
 @with_fleet
 async def test_a_hot_aggregate_takes_most_of_what_one_worker_could(fleet, kind):
@@ -68,6 +70,7 @@ async def test_a_hot_aggregate_takes_most_of_what_one_worker_could(fleet, kind):
     assert random.getstate() == untouched
 
 
+@pytest.mark.slow
 @with_fleet
 async def test_workers_that_never_rest_store_more_commands_than_they_have_refused(fleet):
     end = time.time() + 3

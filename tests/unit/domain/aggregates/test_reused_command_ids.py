@@ -102,6 +102,7 @@ async def test_a_repetition_may_decide_other_events_and_have_an_alias(execute, f
     assert (again.events, again.duplicate) == ((DoorOpened(),), True)
 
 
+@pytest.mark.slow
 async def test_a_class_that_the_process_lacks_counts_as_renamed(execute):
     renamed = make_dataclass("NameOfLastYear", [])
     await execute(renamed(), command_id="17")

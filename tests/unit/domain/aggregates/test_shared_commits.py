@@ -75,6 +75,7 @@ def calls_of(repository, *commands, ids=None):
     return [partial(repository.execute, "a", each, command_id=name) for each, name in zip(commands, ids, strict=True)]
 
 
+@pytest.mark.slow
 async def test_each_caller_gets_its_own_result_and_metadata(journal, callers):
     commands = Deposit(1), Deposit(2), Withdraw(4), Deposit(0), Withdraw(2), Deposit(5)
     outcomes = await callers.run(*calls_of(accounts(journal), *commands))
@@ -109,6 +110,7 @@ async def test_after_a_conflict_all_commands_are_decided_again(journal, callers)
     assert [each.state.balance for each in outcomes[2:]] == [2, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cancelled", [[1], [2], [1, 2], [1, 2, 3]])
 async def test_cancelling_callers_during_the_commit_harms_no_other(journal, callers, cancelled):
     async def cancel():
@@ -125,6 +127,7 @@ async def test_cancelling_callers_during_the_commit_harms_no_other(journal, call
     assert (await repository.execute("a", Withdraw(15))).state.balance == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "ids",
     [["x", "y", "z", "w"], ["x", "y", "x", "z"], ["x", "y", "z", "y"], ["x", None, "x", None], ["x", "x", "x", "y"]],
@@ -136,6 +139,7 @@ async def test_a_repeated_command_id_counts_once(journal, callers, ids):
     assert len(await events_of(journal, "a")) == duplicates.count(False)
 
 
+@pytest.mark.slow
 async def test_commands_that_were_all_executed_before_are_duplicates(journal, callers):
     repository = accounts(journal)
     for _ in range(2):
@@ -186,6 +190,7 @@ async def test_a_state_that_changes_in_place_never_has_pending_events(journal, c
     assert (callers.sizes, (await repository.load("a")).state) == ([], [1, 2, 3])
 
 
+@pytest.mark.slow
 async def test_a_command_after_forget_joins_no_batch_on_the_earlier_state(folder_in_memory, monkeypatch):
     decider = Decider((), lambda name, _: Joined(name, f"{name}@example.org"), lambda seen, event: (*seen, event.email))
     async with Journal.open("memory://", keys=folder_in_memory / "keys.db") as journal:

@@ -157,6 +157,7 @@ def test_an_earlier_reader_overlooks_the_marks_of_an_untyped_dict_and_a_strict_m
     assert loaded["first"] is loaded["second"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_shared", [True, False])
 def test_a_dict_with_a_32_bit_length_of_its_own_is_loaded(is_shared):
     state = {"first": (inner := [1]), "second": inner if is_shared else [1]} | {str(n): n for n in range(2**16)}

@@ -133,6 +133,7 @@ async def test_a_repository_that_saves_no_snapshots_replays_each_time(site):
     assert [await run(site, CORRECTED, snapshot_every=0) for _ in range(2)] == [(420, 6)] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trouble", ["fails", "hangs"])
 async def test_a_load_does_not_depend_on_its_writes(site, monkeypatch, trouble):
     async def save(snapshot):

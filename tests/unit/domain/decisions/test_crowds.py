@@ -69,6 +69,7 @@ def each_of(tags):
     return [Query(tags=tag, types=Sold) for tag in tags]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "reads",
     [
@@ -86,6 +87,7 @@ async def test_each_of_a_crowd_is_decided_once_in_the_order_of_arrival(monkeypat
     assert hall.decided == list(range(12))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reads", "labels"),
     [
@@ -102,6 +104,7 @@ async def test_decisions_that_cannot_conflict_write_at_the_same_time(monkeypatch
         assert hall.decided == [0, 1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cancelled", "decided"), [(0, [0, 1, 2]), (1, [0, 2]), (2, [0, 1])])
 async def test_a_cancelled_decision_leaves_its_lines(monkeypatch, cancelled, decided):
     async with hall_with(monkeypatch) as hall:

@@ -75,6 +75,7 @@ async def test_a_kind_with_a_number_is_not_logged_for_each_number(caplog):
     assert len(caplog.messages) == 1
 
 
+@pytest.mark.slow
 def test_tags_that_begin_with_an_id_take_bounded_memory():
     spelling = Spelling()
     tracemalloc.start()

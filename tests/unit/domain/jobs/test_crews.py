@@ -58,6 +58,7 @@ class Office:
             await asyncio.sleep(3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "commits"), [("mail", 3), ("timer", 2)])
 @with_fleet
 async def test_one_item_costs_eight_workers_about_what_it_costs_one(fleet, kind, commits):
@@ -74,6 +75,7 @@ async def test_one_item_costs_eight_workers_about_what_it_costs_one(fleet, kind,
     assert fleet.event_commits - before <= 10 * (commits + 2)
 
 
+@pytest.mark.slow
 @with_fleet
 async def test_workers_divide_a_backlog(fleet):
     office = Office(fleet)
@@ -86,6 +88,7 @@ async def test_workers_divide_a_backlog(fleet):
     assert fleet.refused < 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "records"), [("mail", 3), ("timer", 2)])
 @with_fleet
 async def test_the_first_worker_saves_the_shared_checkpoint_and_the_others_seldom(fleet, monkeypatch, kind, records):
@@ -108,6 +111,7 @@ async def test_the_first_worker_saves_the_shared_checkpoint_and_the_others_seldo
     assert savers.total() <= 11 + 11 + 6 + 4  # a worker that has won each race does not know the others yet
 
 
+@pytest.mark.slow
 @with_fleet
 async def test_the_end_of_a_run_shares_its_commit_with_the_next_start(fleet):
     office = Office(fleet)
@@ -119,6 +123,7 @@ async def test_the_end_of_a_run_shares_its_commit_with_the_next_start(fleet):
     assert (len(office.late), fleet.event_commits - before) == (50, 51)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["mail", "timer"])
 @pytest.mark.parametrize("left", range(3))
 @with_fleet
@@ -134,6 +139,7 @@ async def test_any_worker_soon_stands_in_for_frozen_ones(fleet, kind, left):
     assert max(late.values()) < 2
 
 
+@pytest.mark.slow
 @with_fleet
 async def test_a_job_waits_for_no_worker_that_lacks_its_task_and_not_long_for_a_full_one(fleet):
     office = Office(fleet)
@@ -151,6 +157,7 @@ async def test_a_job_waits_for_no_worker_that_lacks_its_task_and_not_long_for_a_
     assert max(office.late[f"mail-{number}"] for number in range(10)) < 1
 
 
+@pytest.mark.slow
 @with_fleet
 async def test_a_lone_scheduler_starts_the_earliest_job_first_although_its_predecessor_has_left_a_note(fleet):
     office = Office(fleet)

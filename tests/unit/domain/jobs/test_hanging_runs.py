@@ -18,6 +18,7 @@ async def world() -> AsyncIterator[World]:
         yield world
 
 
+@pytest.mark.slow
 async def test_a_run_is_reported_once_when_its_job_misses_the_next_one(
     world: World, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -31,6 +32,7 @@ async def test_a_run_is_reported_once_when_its_job_misses_the_next_one(
     assert message.startswith("job 'fetch' has missed its run of 2030-01-01T00:10:00+00:00")
 
 
+@pytest.mark.slow
 async def test_long_runs_that_hold_up_nothing_are_not_reported(world: World, caplog: pytest.LogCaptureFixture) -> None:
     world.lasts_seconds = 30 * 60
     await world.scheduler().schedule("backlog", "work", Every(60 * MINUTE), missed="all")

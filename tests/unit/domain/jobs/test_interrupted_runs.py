@@ -45,6 +45,7 @@ async def work(world: UnreliableWorld, seconds: float = 0, **options: object) ->
         await rest()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [0, pytest.param(800, marks=pytest.mark.slow)], ids=["short", "with snapshots"])
 async def test_an_interrupted_run_keeps_its_task_and_data(world: UnreliableWorld, seconds: int) -> None:
     reminded: list[JobRun] = []
@@ -58,6 +59,7 @@ async def test_an_interrupted_run_keeps_its_task_and_data(world: UnreliableWorld
     assert [run.data for run in world.ended + reminded] == [1, 3]
 
 
+@pytest.mark.slow
 async def test_a_run_keeps_its_data_after_retention_has_deleted_them(
     world: UnreliableWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -106,6 +108,7 @@ async def test_a_busy_worker_leaves_a_renamed_task_to_others(world: UnreliableWo
     assert [run.job_id for run in world.runs] == ["sync", "mail"]
 
 
+@pytest.mark.slow
 async def test_a_run_that_kills_its_workers_fails_and_the_runs_beside_it_do_not(world: UnreliableWorld) -> None:
     kills, lethal = 0, list[JobRun]()
 
@@ -131,6 +134,7 @@ async def test_a_run_that_kills_its_workers_fails_and_the_runs_beside_it_do_not(
     assert sorted(run.job_id for run in world.ended) == ["a", "z"]
 
 
+@pytest.mark.slow
 async def test_deployments_do_not_use_up_the_resumptions_of_a_long_run(world: UnreliableWorld) -> None:
     world.lasts_seconds = 60
     await world.scheduler().schedule("export", "work", Once(START))
@@ -140,6 +144,7 @@ async def test_deployments_do_not_use_up_the_resumptions_of_a_long_run(world: Un
     assert (len(world.ended), await world.recorded(JobFailed)) == (1, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kills", [RESUMPTIONS_MAX, RESUMPTIONS_MAX + 1])
 async def test_clean_stops_neither_add_to_the_kills_nor_take_any_away(world: UnreliableWorld, kills: int) -> None:
     await world.scheduler().schedule("export", "work", Once(START))
@@ -229,6 +234,7 @@ async def test_a_single_run_that_was_cancelled_too_late_does_not_happen_again(wo
     assert len(world.runs) == len(world.ended) == 1
 
 
+@pytest.mark.slow
 async def test_each_failed_run_is_repeated_as_it_was_and_the_schedule_stays(world: UnreliableWorld) -> None:
     world.failures = [OSError("no gateway") for _ in range(3)]
     async with world.scheduler(attempts=1).running():

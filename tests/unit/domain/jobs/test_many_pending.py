@@ -40,6 +40,7 @@ async def test_each_pending_timer_fires_once_after_a_restart() -> None:
     ]
 
 
+@pytest.mark.slow
 async def test_each_pending_job_runs_once_after_a_restart() -> None:
     world = World()
     async with world.journal:

@@ -237,6 +237,7 @@ async def test_an_interrupted_run_keeps_its_data_if_its_task_was_renamed(world):
     assert await data_of_runs(world, second) == [Report("ada")] * 2
 
 
+@pytest.mark.slow
 async def test_the_data_survive_snapshots_and_tools_that_lack_the_class(world):
     tool = world.scheduler(tasks=None)
     for number in range(SNAPSHOT_EVENTS + 2):

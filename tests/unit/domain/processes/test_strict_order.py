@@ -80,6 +80,7 @@ async def test_a_deadline_waits_for_the_decision_and_other_processes_go_on(
     assert not caplog.text
 
 
+@pytest.mark.slow
 async def test_two_managers_keep_the_order_also_if_a_held_event_fails(world):
     broken = [Confirmed("17"), Paid("17")]
     async with strict(world, broken).running(), strict(world, broken, instance="two").running():
@@ -168,6 +169,7 @@ def not_correlating(world, broken, failing=()):
     return world.manager(replace(failing_at(failing), correlate=fussy))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("decision", "command"), [(ParkedEvents.retry, Ship), (ParkedEvents.skip, Cancel)])
 async def test_an_event_without_a_process_holds_all_deadlines_and_each_run_says_so(world, caplog, decision, command):
     async with not_correlating(world, [Paid("17")]).running():

@@ -35,6 +35,7 @@ async def owner_and_three_others(workers: Workers, **options: Any) -> None:
     await workers.start("b", "c", "d", **options)
 
 
+@pytest.mark.slow
 async def test_one_of_four_workers_delivers_slow_commands_also_if_others_record_later_reactions(caplog):
     async with some_workers() as workers:
         workers.seconds = lambda: 40
@@ -51,6 +52,7 @@ async def test_one_of_four_workers_delivers_slow_commands_also_if_others_record_
     assert not caplog.records
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("end", "seconds"), [(Workers.stop, 2), (Workers.kill, TAKEOVER_SECONDS)])
 @pytest.mark.parametrize("after_seconds", [0, 10.5])
 async def test_exactly_one_worker_takes_over(end, seconds, after_seconds):
@@ -99,6 +101,7 @@ async def test_only_the_worker_that_answered_first_delivers_the_next_command():
         assert workers.steps == ["1a", "1a", "1b"]
 
 
+@pytest.mark.slow
 async def test_an_outage_of_the_journal_is_not_taken_for_the_silence_of_the_owner(monkeypatch):
     async def unavailable(*arguments: object, **options: object) -> None:
         raise StorageError("the database restarts")

@@ -92,6 +92,7 @@ async def test_upgraded_code_receives_the_event_and_releases_the_deadlines(fleet
     assert (sorted(sent), await parked(fleet)) == (["cancel 18", "ship 17"], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", ["before the event", "before the deadline", "after the deadline"])
 @with_fleet
 async def test_an_old_worker_beside_an_upgraded_one_cancels_no_paid_order(fleet, prefix, start):

@@ -199,6 +199,7 @@ async def test_the_log_says_once_that_waiting_commands_stop_all_others(
     assert all(part in warning for part in ("receptor 'billing'", reason, "'late-0'"))
 
 
+@pytest.mark.slow
 async def test_a_backlog_that_fills_the_window_is_no_stall(customers, caplog):
     [late] = customers.fail(FileUnavailableError("photo"), 1)
     async with customers.running_as("receptor"):

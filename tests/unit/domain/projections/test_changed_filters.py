@@ -45,6 +45,7 @@ async def handled(journal, target, *, from_now=False, **options):
     return calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after", "rebuilt"),
     [
@@ -65,6 +66,7 @@ async def test_a_view_is_rebuilt_once_if_it_lacks_an_event_or_has_one_too_many(
     assert [await handled(memory_journal, view, **after) for _ in range(2)] == [rebuilt, []]
 
 
+@pytest.mark.slow
 async def test_a_rollback_is_judged_by_the_filter_that_each_event_has_met(memory_journal, view, mails):
     for cents, prefix in enumerate(["", "till", "", "till"]):
         await sell(memory_journal, "till", cents)
@@ -88,6 +90,7 @@ async def test_a_mailer_may_select_less_but_needs_from_now_to_select_more(memory
     assert await handled(memory_journal, mails, from_now=True) == [4]
 
 
+@pytest.mark.slow
 async def test_after_a_removal_only_a_new_version_rebuilds(memory_journal, view):
     for cents, stream_id in enumerate(["old", "web", "till"]):
         await sell(memory_journal, stream_id, cents)

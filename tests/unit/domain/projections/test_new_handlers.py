@@ -206,6 +206,7 @@ async def test_wait_for_does_not_accept_a_view_that_lacks_events_of_its_handlers
         await office.release(Sold, Refunded).wait_for(3, timeout=0.05)
 
 
+@pytest.mark.slow
 async def test_a_running_worker_rests_between_rebuilds_and_warns_once(office, caplog):
     clock = ManualClock()
     old, new = office.release(Sold), office.release(Sold, Refunded, clock=clock)
@@ -229,6 +230,7 @@ async def test_a_running_worker_rests_between_rebuilds_and_warns_once(office, ca
     assert caplog.text.count("Raise the version of the newer projection") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("word", "rows"), [(SAMPLE["word"], [5, -2, 1]), ("", [5, 1])])
 async def test_the_stored_list_of_a_view_opens_and_a_view_without_one_is_trusted(memory_journal, tmp_path, word, rows):
     async with SqlView(tmp_path / "views.db", TABLE) as view:

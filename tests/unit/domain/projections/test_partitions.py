@@ -162,6 +162,7 @@ async def test_a_skipped_event_stays_skipped_after_repartition(memory_journal):
     assert sorted(sent) == [1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("running", [1, 2])
 async def test_the_number_cannot_change_while_a_process_runs(memory_journal, running):
     async with mails(memory_journal, [], running).running() as old:

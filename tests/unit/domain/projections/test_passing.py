@@ -36,6 +36,7 @@ async def order(journal, number):
     return (await journal.event_stream(f"order-{number}", Ordered).persist(Ordered(number))).position
 
 
+@pytest.mark.slow
 @with_fleet
 async def test_a_mail_saves_one_offset_and_nothing_waits_for_the_others(fleet):
     sent, saves, workers = [], [], []

@@ -194,6 +194,7 @@ async def test_offsets_without_a_lineage_are_accepted_and_then_belong_to_the_jou
             await send_mails(other, offsets, 3, 4, 5)
 
 
+@pytest.mark.slow
 async def test_an_event_that_parked_a_projection_is_skipped_or_retried_from_another_process(journal):
     target = InMemory(list)
     handler = Failing(2)

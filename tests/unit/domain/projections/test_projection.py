@@ -119,6 +119,7 @@ async def test_waiting_for_a_projection_that_is_not_running_times_out(journal):
     assert (caught.value.wanted, caught.value.seen) == (1, 0)
 
 
+@pytest.mark.slow
 async def test_waiting_for_a_projection_fails_when_it_is_stopped(journal):
     hold = anyio.Event()
     projection = Projection("held", journal, InMemory(list), batch=1)
@@ -145,6 +146,7 @@ async def test_waiting_for_a_projection_fails_when_it_is_stopped(journal):
     assert errors == [(2, 1)]
 
 
+@pytest.mark.slow
 async def test_a_waiter_notices_a_stop_that_came_while_it_read_the_view(journal, monkeypatch):
     projection = Projection("held", journal, InMemory(list), batch=1)
     begun, hold = anyio.Event(), anyio.Event()
@@ -175,6 +177,7 @@ async def test_a_waiter_notices_a_stop_that_came_while_it_read_the_view(journal,
         await projection.wait_for(2, timeout=0.05)
 
 
+@pytest.mark.slow
 async def test_leaving_the_block_finishes_the_event_under_way_and_begins_no_other(journal):
     hold, target = anyio.Event(), InMemory(list)
     projection = Projection("held", journal, target)
@@ -195,6 +198,7 @@ async def test_leaving_the_block_finishes_the_event_under_way_and_begins_no_othe
     assert target.view == [1, 2, 3]
 
 
+@pytest.mark.slow
 async def test_cancelling_leaves_the_offset_behind_the_last_handled_event(journal):
     target, offsets = [], JournalOffsets(journal)
     projection = Projection("held", journal, AtLeastOnce(target, offsets))
@@ -231,6 +235,7 @@ async def test_the_next_run_continues_after_the_stored_offset(journal):
     assert seen == [1, 2, 3, 4, 5, 6]
 
 
+@pytest.mark.slow
 async def test_a_projection_allows_only_one_run_at_a_time(journal):
     projection, _ = summing(journal)
     async with projection.running():
@@ -280,6 +285,7 @@ async def test_an_offset_that_another_program_moved_is_detected(journal):
     assert (caught.value.expected, caught.value.actual) == (0, 2)
 
 
+@pytest.mark.slow
 async def test_a_closed_journal_ends_the_run_with_its_error(anyio_backend):
     async def close_while_it_runs():
         async with AsyncExitStack() as stack:

@@ -31,6 +31,7 @@ async def journal(anyio_backend):
         yield journal
 
 
+@pytest.mark.slow
 async def test_a_rebuild_replaces_the_view_in_one_step_while_it_serves(journal):
     factor, hold = [1], anyio.Event()
     target = InMemory(list)
@@ -61,6 +62,7 @@ async def test_a_rebuild_replaces_the_view_in_one_step_while_it_serves(journal):
     assert target.view == [10, 20, 30, 40, 50, 60]
 
 
+@pytest.mark.slow
 async def test_an_old_offset_that_arrives_late_after_a_rebuild_is_ignored(journal):
     asked, answered = anyio.Event(), anyio.Event()
 
@@ -91,6 +93,7 @@ async def test_an_old_offset_that_arrives_late_after_a_rebuild_is_ignored(journa
         await projection.wait_for(reply.position, timeout=60)
 
 
+@pytest.mark.slow
 async def test_a_rebuild_lets_a_parked_projection_continue(journal):
     handler = Failing(2)
     projection, target, clock = failing(journal, handler)

@@ -24,6 +24,7 @@ def held(journal, hold: anyio.Event) -> Projection:
     return projection
 
 
+@pytest.mark.slow
 async def test_a_stop_ends_a_wait_that_is_reading_the_journal(memory_journal, monkeypatch):
     hold, is_reading, errors = anyio.Event(), anyio.Event(), []
     projection = held(memory_journal, hold)
@@ -49,6 +50,7 @@ async def test_a_stop_ends_a_wait_that_is_reading_the_journal(memory_journal, mo
     assert errors == [2]
 
 
+@pytest.mark.slow
 async def test_a_wait_follows_the_process_that_has_taken_the_turn(memory_journal, monkeypatch):
     monkeypatch.setattr(leader_election, "LOST_SECONDS", 600.0)
     journal, hold = memory_journal, anyio.Event()

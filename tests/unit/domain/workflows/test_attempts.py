@@ -69,6 +69,7 @@ async def requesting(run: WorkflowRun, status: int) -> int:
     return await run.step(request, status)
 
 
+@pytest.mark.slow
 async def test_a_busy_service_uses_no_attempt_and_a_broken_one_does(memory_journal):
     async with (shop := shop_on(memory_journal, requesting, attempts=2)).running():
         assert [await shop.execute(str(each), requesting, each) for each in (429, 503)] == [429, 503]
@@ -129,6 +130,7 @@ async def two(run: WorkflowRun) -> None:
     await run.step(do, "second")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_deaf")
 async def test_a_worker_that_was_frozen_begins_no_step_of_a_workflow_that_it_has_lost(memory_journal):
     now, permit_taker = [0], "first"
@@ -151,6 +153,7 @@ async def test_a_worker_that_was_frozen_begins_no_step_of_a_workflow_that_it_has
     assert "second" not in effects
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_deaf")
 async def test_a_signal_that_was_stored_in_time_is_received_although_the_worker_has_not_heard_of_it(memory_journal):
     async def asking(run: WorkflowRun) -> str:
@@ -182,6 +185,7 @@ async def test_an_id_that_is_used_again_for_another_class_is_refused(memory_jour
         await shop.signal("1", Other(1), signal_id="once")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sender_count", [1, 16])
 async def test_only_senders_that_overlap_pause_so_that_a_worker_can_write(tmp_path, monkeypatch, sender_count):
     async def pause(_seconds):

@@ -29,6 +29,7 @@ async def undone_by_a_child(run: WorkflowRun) -> None:
         raise
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.parametrize("function", [orders, month])
 async def test_children_that_are_ready_begin_no_step_after_the_cancellation_of_an_ancestor(journal, function):

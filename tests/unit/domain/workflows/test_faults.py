@@ -39,6 +39,7 @@ from tests.unit.domain.workflows.shops import (
 pytestmark = pytest.mark.anyio
 
 
+@pytest.mark.slow
 async def test_an_outcome_outlasts_an_outage_and_a_lost_answer(caplog):
     async with journal_on(store := AwayStore(), system_clock) as journal, (shop := shop_on(journal)).running():
         held.add("pay")
@@ -89,6 +90,7 @@ async def test_a_slow_worker_keeps_its_workflow_and_a_frozen_one_stores_nothing(
     assert len(kinds) == 4
 
 
+@pytest.mark.slow
 async def test_a_crew_divides_a_backlog_without_a_race(memory_journal):
     clock = ManualClock()
     shops = [shop_on(memory_journal, **timed_by(clock)) for _ in range(2)]
@@ -107,6 +109,7 @@ async def napping(run: WorkflowRun) -> None:
     await run.step(do, "wake")
 
 
+@pytest.mark.slow
 async def test_a_sleep_outlasts_its_worker_and_tells_a_hub_when_it_is_due(memory_journal):
     shop = shop_on(memory_journal, napping, **timed_by(clock := ManualClock(1_000)))
     await shop.start("1", napping)
@@ -134,6 +137,7 @@ async def test_a_stream_that_this_release_cannot_read_holds_up_no_other_workflow
         assert await shop.execute("old", single, "pay") == "pay done"
 
 
+@pytest.mark.slow
 async def test_after_a_restore_the_lost_steps_run_again_under_their_keys(tmp_path):
     async def finished(path):
         async with Journal.open(path) as journal, (shop := shop_on(journal)).running():
@@ -152,6 +156,7 @@ async def test_after_a_restore_the_lost_steps_run_again_under_their_keys(tmp_pat
     assert effects == ["charge lamp", "ship lamp", "ship lamp"]
 
 
+@pytest.mark.slow
 async def test_a_copy_on_another_store_continues_its_workflows(journal, tmp_path):
     async with Journal.open(tmp_path / "source.db") as source:
         async with (shop := shop_on(source)).running():
@@ -165,6 +170,7 @@ async def test_a_copy_on_another_store_continues_its_workflows(journal, tmp_path
     assert (effects, await moved.start("1", order, "lamp")) == (["charge lamp", "ship lamp"], False)
 
 
+@pytest.mark.slow
 async def test_forgetting_ends_all_workflows_of_a_person_even_those_that_no_worker_has_loaded(tmp_path):
     async with Journal.open(tmp_path / "shop.db", keys=tmp_path / "keys.db") as journal:
         async with (shop := shop_on(journal)).running():
@@ -198,6 +204,7 @@ async def _has_ends(journal, count):
     return len(await journal.records(types="calliope.workflow.ended").run_collect()) == count
 
 
+@pytest.mark.slow
 async def test_a_lost_key_is_no_erasure_until_it_is_given_up(tmp_path):
     async with Journal.open(tmp_path / "shop.db", keys=tmp_path / "keys.db") as journal:
         pass
@@ -255,6 +262,7 @@ def test_a_program_without_await_runs_workflows(tmp_path):
         assert [each.id for each in shop.iterate(Workflows.all, state="succeeded")] == ["1"]
 
 
+@pytest.mark.slow
 @for_each_sample("workflows-1.tar.gz")
 async def test_stored_workflows_go_on(sample, tmp_path):
     shutil.unpack_archive(sample, tmp_path, filter="data")
@@ -271,6 +279,7 @@ async def test_stored_workflows_go_on(sample, tmp_path):
     assert write_workflows.take_calls() == ["price", "price"]  # only the parked step, and its child's
 
 
+@pytest.mark.slow
 @for_each_sample("workflow-marks-1.tar.gz")
 async def test_stored_workflows_with_marks_go_on_and_keep_the_ids_of_their_steps(sample, tmp_path):
     shutil.unpack_archive(sample, tmp_path, filter="data")

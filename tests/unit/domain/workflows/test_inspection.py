@@ -14,6 +14,7 @@ from tests.unit.domain.workflows.shops import Packed, family, order, reaches
 pytestmark = [pytest.mark.anyio, pytest.mark.event_loops("asyncio")]
 
 
+@pytest.mark.slow
 async def test_open_and_parked_workflows_are_followed_also_from_a_checkpoint(journal):
     async def seen(by):
         ids = (await by.current())["shop"]
@@ -47,6 +48,7 @@ async def test_steps_show_children_and_signals():
         assert (await steps_of(journal, "shop", "all"))[-1].values == [["charge desk done, packed by Ada"]]
 
 
+@pytest.mark.slow
 async def test_the_values_of_a_person_are_never_shown_and_are_replayed_only_with_keys(tmp_path):
     async with Journal.open(tmp_path / "j.db", keys=tmp_path / "keys.db") as journal:
         async with (shop := operated.workflows_on(journal)).running():

@@ -43,6 +43,7 @@ _logger = logging.getLogger(__name__)
 _adapter = logging.LoggerAdapter(logging.getLogger(f"{__name__}.adapted"))
 
 
+@pytest.mark.slow
 async def test_two_workers_keep_one_limit_for_each_group_and_a_cancelled_workflow_passes_the_line(journal):
     limits = {"order": Limit(1, per=lambda workflow_id: workflow_id[0])}
     first, second = shop_on(journal, limits=limits), shop_on(journal, limits=limits)
@@ -92,6 +93,7 @@ async def test_a_wrong_limit_is_refused(memory_journal, limits):
         shop_on(memory_journal, limits=limits)
 
 
+@pytest.mark.slow
 async def test_a_reader_without_code_gets_each_report_once_through_a_restart(journal):
     reader, followed = Workflows(journal, "shop"), []
 

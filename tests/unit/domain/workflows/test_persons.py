@@ -72,6 +72,7 @@ async def welcome(run: WorkflowRun, customer: Customer, loaded_id: str) -> list[
     return [*found, await run.receive(Customer)]
 
 
+@pytest.mark.slow
 async def test_a_workflow_stores_the_personal_fields_of_its_person_until_that_person_is_forgotten(url, tmp_path):
     async with Journal.open(url, keys=tmp_path / "keys.db") as journal:
         async with (shop := shop_on(journal, welcome, echo)).running():
@@ -176,6 +177,7 @@ async def invoices(run: WorkflowRun) -> list[int | None]:
     return list(await run.gather(bill("ada"), bill("grace")))
 
 
+@pytest.mark.slow
 async def test_forgetting_the_person_of_a_child_ends_only_that_child(keyed):
     held.add("ada")
     async with (shop := shop_on(keyed, invoices, invoice)).running():

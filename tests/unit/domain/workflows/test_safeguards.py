@@ -37,6 +37,7 @@ BLOCKS = [
 ]
 
 
+@pytest.mark.slow
 def test_the_awaits_in_finally_blocks_are_found_without_the_source():
     one = "    await x()"
     for outer, inner in product(BLOCKS, BLOCKS):

@@ -176,6 +176,7 @@ async def careless(run: WorkflowRun, what: str) -> Receipt:
     return await run.step(flaky, what)
 
 
+@pytest.mark.slow
 async def test_parked_workflows_are_listed_retried_and_skipped(journal):
     shop, parked = shop_on(journal, careless, attempts=2), ParkedEvents(journal)
     held.add("broken")
@@ -209,6 +210,7 @@ async def test_new_code_mends_a_workflow_that_other_code_has_parked(journal):
             assert (await new.result("1"), effects) == ("pay done", ["pay"])
 
 
+@pytest.mark.slow
 async def test_the_status_of_a_long_workflow_comes_from_the_ends_of_its_stream(journal):
     async def long(run: WorkflowRun) -> None:
         await run.gather(*[run.step(do, str(each)) for each in range(100)])
@@ -225,6 +227,7 @@ async def test_the_status_of_a_long_workflow_comes_from_the_ends_of_its_stream(j
     assert sum(isinstance(each.data, Resolved) for each in await workflow_records(journal, "shop", "1")) == 100
 
 
+@pytest.mark.slow
 async def test_retention_deletes_ended_workflows_and_children_only_with_their_parent(journal):
     async def parent(run: WorkflowRun) -> None:
         await run.child(single, "child")

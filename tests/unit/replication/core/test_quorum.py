@@ -8,6 +8,8 @@ from collections import Counter
 from dataclasses import dataclass
 from random import Random
 
+import pytest
+
 from crdts import VersionVector
 from replication.core.quorums.quorum import Inquiry, Quorums
 
@@ -89,6 +91,7 @@ def compare(seed: int) -> list[str]:
     return met
 
 
+@pytest.mark.slow
 def test_reads_end_exactly_when_a_naive_version_ends_them():
     met = Counter(state for seed in range(1500) for state in compare(seed))
     assert min(met[state] for state in ("short", "fetching", "done")) > 1000, "the inputs must reach each state often"

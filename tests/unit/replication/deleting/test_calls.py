@@ -29,6 +29,7 @@ async def stream_ids(node, prefix: str) -> list[str]:
     return [each.stream_id async for each in node.journal.streams(prefix)]
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_one_call_deletes_the_plain_and_the_replicated_streams_of_a_customer(cluster):
     cluster.local = ["acme/cache"]
@@ -106,6 +107,7 @@ async def test_a_view_that_an_erasure_rebuilds_keeps_its_replicated_streams(clus
     assert await berlin.journal.delete_events(**choice, views_may_lose_rows=True) == Removed(1, 1)
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_only_the_aggregate_that_lost_events_loads_again(cluster):
     berlin, paris = await deleting(cluster, "berlin", "paris")
@@ -121,6 +123,7 @@ async def test_only_the_aggregate_that_lost_events_loads_again(cluster):
     assert {each.text for each in evolved} == {"next", *"12345"}
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_an_aggregate_in_memory_notices_deleted_events_behind_its_own(cluster):
     berlin, paris, _ = await deleting(cluster, "berlin", "paris", "oslo")
@@ -141,6 +144,7 @@ async def test_an_aggregate_in_memory_notices_deleted_events_behind_its_own(clus
         await repository.execute("count", Noted("next"))
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_snapshot_that_crossed_the_deletion_gives_no_state(cluster):
     berlin, paris = await deleting(cluster, "berlin", "paris", keep_deleted_seconds=1)
@@ -159,6 +163,7 @@ async def test_a_snapshot_that_crossed_the_deletion_gives_no_state(cluster):
             await counts(node, [], state_type=int, snapshot_every=2).load("count")
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_node_names_the_members_that_have_not_deleted(cluster):
     berlin, _, _ = await deleting(cluster, "berlin", "paris", "oslo")
@@ -181,6 +186,7 @@ async def test_a_node_names_the_members_that_have_not_deleted(cluster):
     assert (await berlin.pending_deletions(), await texts_of(oslo, "chat")) == ({}, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("choice", [{"prefix": "co"}, {"stream_id": "count"}], ids=str)
 @with_virtual_wall_clock
 async def test_a_deletion_of_whole_streams_takes_the_snapshots_whose_stream_is_gone(cluster, choice):

@@ -29,6 +29,7 @@ async def marks_at(node) -> int:
     return len(await node.journal.newest_records(prefix="calliope:home:marks:", event_type=UntypedEvent).run_collect())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", [1, 86_400], ids=["never received", "received with the deletion"])
 @pytest.mark.parametrize("follower", [saga, receptor, projection])
 @with_virtual_wall_clock
@@ -66,6 +67,7 @@ async def test_a_running_follower_stops_at_streams_that_never_arrived(cluster, f
             await settle()
 
 
+@pytest.mark.slow
 @each_sender
 @with_virtual_wall_clock
 async def test_handled_events_other_types_and_the_time_before_its_first_run_stop_no_follower(cluster, follower):
@@ -95,6 +97,7 @@ async def test_handled_events_other_types_and_the_time_before_its_first_run_stop
         await run_a_while(follower(oslo.journal, at_newcomer, home=EVERY_SITE))
 
 
+@pytest.mark.slow
 @each_sender
 @pytest.mark.parametrize("later_deletions", [0, 6])
 @with_virtual_wall_clock
@@ -121,6 +124,7 @@ async def begin_without_handling(follower, node) -> None:
     await DeletedCauses(node.journal, "process" if follower is saga else "receptor", "mails").begin(is_new=True)
 
 
+@pytest.mark.slow
 @each_sender
 @with_virtual_wall_clock
 async def test_an_accepted_deletion_stays_accepted_when_handled_events_before_it_are_deleted(cluster, follower):
@@ -148,6 +152,7 @@ async def test_a_follower_stops_at_a_deletion_of_a_node_that_has_never_had_a_mem
         await run_a_while(follower(berlin.journal, [], home=EVERY_SITE))
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_receptor_stops_at_a_deletion_that_its_page_has_skipped_after_reading_the_head(cluster, monkeypatch):
     berlin, _ = await deleting(cluster, "berlin", "paris")
@@ -169,6 +174,7 @@ async def test_a_receptor_stops_at_a_deletion_that_its_page_has_skipped_after_re
         await run_a_while(receptor(berlin.journal, [], home=EVERY_SITE, prefix="lo"))
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_newcomer_says_that_it_never_got_the_events_of_a_cut(cluster):
     berlin, _ = await deleting(cluster, "berlin", "paris", keep_deleted_seconds=1)
@@ -181,6 +187,7 @@ async def test_a_newcomer_says_that_it_never_got_the_events_of_a_cut(cluster):
         await run_a_while(projection(oslo.journal, [], home=EVERY_SITE))
 
 
+@pytest.mark.slow
 @each_mover
 @pytest.mark.parametrize("deleted", ["c", "bc", "abc"])
 @with_virtual_wall_clock
@@ -197,6 +204,7 @@ async def test_a_follower_moves_after_its_last_events_were_deleted(cluster, foll
     assert mails == [*"abcd"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_reported", [False, True], ids=["after the last mark", "before it"])
 @with_virtual_wall_clock
 async def test_an_open_event_from_a_clock_that_went_back_is_not_taken_for_finished(cluster, is_reported):
@@ -225,6 +233,7 @@ class _Refusing:
         self._mails.append(mail)
 
 
+@pytest.mark.slow
 @each_mover
 @pytest.mark.parametrize("is_finished", [True, False])
 @with_virtual_wall_clock
@@ -245,6 +254,7 @@ async def test_a_moved_follower_stops_only_at_a_cut_of_unfinished_events(cluster
             await run_a_while(moved)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_parked", [False, True], ids=["unhandled", "parked"])
 @with_virtual_wall_clock
 async def test_a_moved_receptor_stops_at_a_deleted_stream_with_unfinished_commands(cluster, is_parked):
@@ -261,6 +271,7 @@ async def test_a_moved_receptor_stops_at_a_deleted_stream_with_unfinished_comman
         await run_a_while(moved)
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_old_marks_are_deleted_and_the_follower_still_resumes_with_its_parked_work(cluster):
     berlin, paris = await deleting(cluster, "berlin", "paris")
@@ -283,6 +294,7 @@ async def test_old_marks_are_deleted_and_the_follower_still_resumes_with_its_par
     assert sorted(sent) == ["open buyer", "open seller", "parked buyer"]
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_projection_goes_on_when_another_site_has_deleted_the_stream_of_its_parked_event(cluster):
     berlin, paris = await deleting(cluster, "berlin", "paris")
@@ -297,6 +309,7 @@ async def test_a_projection_goes_on_when_another_site_has_deleted_the_stream_of_
     assert (mails, await ParkedEvents(paris.journal).all()) == (["next"], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replays", [True, False])
 @with_virtual_wall_clock
 async def test_a_view_with_skip_removed_orders_what_a_cut_has_left_around_a_concurrent_event(cluster, replays, caplog):

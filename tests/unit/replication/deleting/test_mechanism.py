@@ -64,6 +64,7 @@ async def test_no_caller_changes_a_block(cluster):
     assert not {"generation", "deleting"} & (await berlin.journal.store.remembered()).keys()
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_the_log_waits_for_an_absent_member_also_across_a_restart(cluster):
     berlin, _ = await deleting(cluster, "berlin", "paris", keep_deleted_seconds=640)
@@ -79,6 +80,7 @@ async def test_the_log_waits_for_an_absent_member_also_across_a_restart(cluster)
     assert not await log_has(berlin, "secret")
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_shorter_wait_counts_for_earlier_deletions_too(cluster):
     berlin, _ = await deleting(cluster, "berlin", "paris", keep_deleted_seconds=1e9)
@@ -114,6 +116,7 @@ async def test_an_address_that_has_never_answered_holds_nothing(cluster):
     assert not any([holders.as_needed("another"), holders.as_needed("all"), holders.by_all()])
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_member_without_the_setting_reports_a_deletion_once_and_obeys_it_later(cluster, caplog):
     berlin, _ = await deleting(cluster, "berlin", "paris")
@@ -151,6 +154,7 @@ async def test_a_node_with_archived_replicated_events_refuses_to_start(cluster):
         await cluster.start("berlin")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stream_ids", "entries"), [(["x/s"], 2), (["x/s", "x/t"], 4)])
 @with_virtual_wall_clock
 async def test_a_deletion_that_exceeds_an_entry_is_divided(cluster, monkeypatch, stream_ids, entries):
@@ -167,6 +171,7 @@ async def test_a_deletion_that_exceeds_an_entry_is_divided(cluster, monkeypatch,
     assert await texts_of(paris, "x/s") == await texts_of(paris, "x/t") == []
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_long_stream_goes_in_steps_and_leaves_blanks_behind_a_survivor(cluster, monkeypatch):
     monkeypatch.setattr("replication.deleting.rows.STEP_RECORDS_MAX", 16)
@@ -198,6 +203,7 @@ async def test_events_are_found_in_a_log_whose_clock_went_back(cluster):
     assert (await berlin.journal.store.stream("s"), len(await texts_of(berlin, "kept"))) == (None, 280)
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_rows_that_an_error_has_left_go_before_the_next_entry_is_stored(cluster, monkeypatch):
     berlin, paris = await deleting(cluster, "berlin", "paris")
@@ -221,6 +227,7 @@ async def test_rows_that_an_error_has_left_go_before_the_next_entry_is_stored(cl
     assert len(await block_keys(paris._machinery.keys)) == 1
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_live_query_refuses_a_late_event_that_builds_on_deleted_ones(cluster):
     berlin, paris = await deleting(cluster, "berlin", "paris")
@@ -260,6 +267,7 @@ async def test_a_live_reader_of_another_process_stops_at_missed_events(tmp_path,
                 await stream.persist(Noted("after the gap"))
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("is_first", [True, False], ids=["the first deletion", "a later one"])

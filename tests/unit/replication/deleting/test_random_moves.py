@@ -25,6 +25,7 @@ async def run_briefly(follower) -> bool:
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follower", [projection, receptor])
 @pytest.mark.parametrize("seed", range(scaled(20)))
 @with_virtual_wall_clock

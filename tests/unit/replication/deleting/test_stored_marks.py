@@ -12,6 +12,7 @@ from tests.unit.replication.deleting.sites import delete
 from tests.unit.replication.homes.box_office import receptor
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_the_stored_times_and_the_note_keep_their_meaning(tmp_path):

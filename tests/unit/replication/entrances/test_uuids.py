@@ -217,6 +217,7 @@ async def test_a_node_takes_a_uuid(node, tmp_path):
         await records(opened)
 
 
+@pytest.mark.slow
 async def test_a_worker_without_the_node_takes_a_uuid(tmp_path, monkeypatch):
     with tempfile.TemporaryDirectory() as folder:  # shorter than tmp_path, as the path of a socket must be
         monkeypatch.setattr(tempfile, "tempdir", folder)

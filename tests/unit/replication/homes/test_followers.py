@@ -32,6 +32,7 @@ async def test_a_follower_runs_where_its_home_says(cluster, follower, home, coun
     assert [record.message for record in caplog.records if record.levelname == "WARNING"] == []
 
 
+@pytest.mark.slow
 @each_follower
 @in_virtual_time
 async def test_a_follower_moves_only_with_take_over_which_ends_the_old_run(cluster, follower):
@@ -54,6 +55,7 @@ async def test_a_follower_moves_only_with_take_over_which_ends_the_old_run(clust
     assert mails == ["sale", "sale"]
 
 
+@pytest.mark.slow
 @each_follower
 @pytest.mark.parametrize("peers", [(), ("lisbon",)], ids=["listens", "dials"])
 @in_virtual_time
@@ -105,6 +107,7 @@ async def test_a_projection_away_from_its_home_stops_and_names_the_home(cluster)
     assert mails == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["projection 'mails'", "job 'bill'"])
 @in_virtual_time
 async def test_a_home_that_is_no_member_is_reported_until_it_joins(cluster, kind, caplog):

@@ -45,6 +45,7 @@ async def runs_after_a_restore(cluster) -> tuple[set[str], set[str]]:
     return behind, runs - behind
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("schedule", [PAST, OFTEN], ids=["single", "repeating"])
 @in_virtual_time
 async def test_only_the_jobs_of_a_named_home_wait_for_it(cluster, schedule, caplog):
@@ -61,6 +62,7 @@ async def test_only_the_jobs_of_a_named_home_wait_for_it(cluster, schedule, capl
     assert caplog.text.count("jobs of scheduler 'office' wait for their home: this journal may have lost data") == 1
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_home_of_a_job_outlasts_the_events_that_retention_deletes(cluster):
     berlin, _ = await cluster.form(["berlin", "lisbon"])
@@ -82,6 +84,7 @@ async def test_the_home_of_a_job_outlasts_the_events_that_retention_deletes(clus
     assert runs == {"everywhere"}
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_repetition_of_a_failed_run_waits_too(cluster):
     async def fail(run):
@@ -110,6 +113,7 @@ async def test_an_unchanged_job_is_not_written_again_and_a_cancelled_one_leaves_
         assert await page_of_ids(journal.store, "calliope:job-home:", limit=9) == []
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_the_stored_sample_keeps_its_homes_also_in_a_process_without_the_node(tmp_path):

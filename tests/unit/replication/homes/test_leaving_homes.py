@@ -32,6 +32,7 @@ async def work_until_killed(follower, node, *sales: str) -> None:
             await anyio.sleep(1)
 
 
+@pytest.mark.slow
 @each_follower
 @pytest.mark.parametrize("restart", ["running", "catch_up"])
 @in_virtual_time
@@ -50,6 +51,7 @@ async def test_the_restart_with_another_home_reports_for_a_killed_run(cluster, f
     assert mails == ["a", "b", "open"]
 
 
+@pytest.mark.slow
 @each_follower
 @in_virtual_time
 async def test_a_new_home_that_is_still_away_leaves_its_choice_open(cluster, follower):
@@ -90,6 +92,7 @@ def with_offsets(node, home: str, offsets: Offsets, mails: list[str]) -> Project
     return mailing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", [Offsets, OffsetsWithLineage])
 @in_virtual_time
 async def test_an_old_home_does_not_report_the_offset_that_the_new_one_has_saved(cluster, store):
@@ -151,6 +154,7 @@ class Joined:
     phone: Annotated[str | None, Personal("person")]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_erasures_wait_for_the_target_at_the_old_home_until_it_is_given_up(cluster):
     def index(node) -> Projection:

@@ -24,6 +24,7 @@ async def only_oslo_holds_a_sale(cluster) -> None:
     cluster.part(["oslo"], ["berlin", "lisbon"])
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_two_sites_with_new_disks_wait_for_the_third_but_are_ready(cluster):
     await only_oslo_holds_a_sale(cluster)
@@ -56,6 +57,7 @@ async def test_an_empty_site_that_has_only_glimpsed_the_full_one_proves_nothing(
         await sell(berlin, 8)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_new_site_decides_while_a_site_is_off_of_which_the_others_know_what_it_holds(cluster):
     await cluster.form(["lisbon", "oslo", "paris"])
@@ -79,6 +81,7 @@ async def test_a_new_home_does_not_wait_for_members_that_it_does_not_list(cluste
     assert await sell(await cluster.start("berlin", "lisbon"), 8) == 2
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_new_home_does_not_wait_for_the_address_of_a_removed_member(cluster):
     lisbon, *_ = await cluster.form(["lisbon", "oslo", "paris"])

@@ -69,6 +69,7 @@ async def with_parked_bill(cluster):
     return lisbon
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("answers_max", [2, 100])
 @in_virtual_time
 async def test_stops_within_an_event_lose_no_parked_command_and_repeat_none(cluster, monkeypatch, answers_max):
@@ -85,6 +86,7 @@ async def test_stops_within_an_event_lose_no_parked_command_and_repeat_none(clus
     assert sent == [*"0134567289"]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_later_runs_do_not_list_the_answers_of_a_finished_event(cluster):
     def react(record):
@@ -97,6 +99,7 @@ async def test_later_runs_do_not_list_the_answers_of_a_finished_event(cluster):
     assert await berlin.journal.snapshots.load_snapshot("calliope:answered:mails", list[str]) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changes",
     [
@@ -124,6 +127,7 @@ async def test_an_event_is_parked_until_the_code_returns_its_parked_command_agai
     assert await load_finished(Claims(lisbon.journal, "receptor", "mails")) is None
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_command_that_was_parked_within_an_unfinished_event_is_missed_too(cluster):
     berlin, lisbon = await cluster.form(["berlin", "lisbon"])
@@ -133,6 +137,7 @@ async def test_a_command_that_was_parked_within_an_unfinished_event_is_missed_to
     assert (sent, len(await ParkedEvents(lisbon.journal).all())) == ([], 1)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_other_data_another_stored_name_and_a_further_command_park_nothing(cluster):
     lisbon = await with_parked_bill(cluster)
@@ -141,6 +146,7 @@ async def test_other_data_another_stored_name_and_a_further_command_park_nothing
     assert (sent, await ParkedEvents(lisbon.journal).all()) == (["invoice"], [])
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_events_that_share_their_id_with_the_cause_of_a_parked_command_are_not_parked(cluster):
     def react(record):
@@ -155,6 +161,7 @@ async def test_events_that_share_their_id_with_the_cause_of_a_parked_command_are
     assert (sent, await ParkedEvents(lisbon.journal).all()) == (["hall-1", "hall-2"], [])
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_slow_save_at_the_stop_does_not_open_a_finished_event_again(cluster, monkeypatch):
     save = following.save_checkpoint

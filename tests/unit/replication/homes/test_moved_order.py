@@ -23,6 +23,7 @@ async def half_handled(cluster, rows: list[int], **options):
     return lisbon, oslo
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failing", [[], [2], [3]])
 @in_virtual_time
 async def test_the_new_home_replays_the_stream_with_its_finished_events(cluster, failing):
@@ -32,6 +33,7 @@ async def test_the_new_home_replays_the_stream_with_its_finished_events(cluster,
     assert rows == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_without_a_replay_each_further_home_parks_the_open_event(cluster):
     for node in await half_handled(cluster, rows := [], replays=False):
@@ -42,6 +44,7 @@ async def test_without_a_replay_each_further_home_parks_the_open_event(cluster):
     assert rows == [0, 2, 3]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_projection_that_does_not_depend_on_the_order_handles_only_the_open_event(cluster):
     options = {"replays": False, "depends_on_order": False}

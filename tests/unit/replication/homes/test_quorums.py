@@ -143,6 +143,7 @@ async def worker() -> AsyncIterator[tuple[MemoryNetwork, SharedNode, Journal, No
                 await halls(journal, "a").execute("h", Sold(1), replicas="all")
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_a_worker_waits_through_its_shared_node_also_without_await():
@@ -165,6 +166,7 @@ async def test_a_worker_waits_through_its_shared_node_also_without_await():
         assert await sales(b.journal) == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_an_error_of_the_wait_never_says_that_nothing_was_written(monkeypatch):

@@ -124,6 +124,7 @@ async def test_only_declared_plain_streams_are_written_in_a_cluster(tmp_path, wr
         await write(journal, "cache-1")
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("options", [{}, {"listen": "127.0.0.1:0", "local": [""]}], ids=["alone", "declared"])
@@ -171,6 +172,7 @@ async def test_a_timer_of_the_first_release_needs_no_declaration(tmp_path):
         assert await Timers(node.journal, "reminders").cancel("open")
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_a_worker_that_was_running_before_the_first_node_is_refused_after_its_next_commit(tmp_path):

@@ -54,6 +54,7 @@ async def exceptions_in(node) -> int:
     return len(await stream.query().run_collect())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 3])
 @pytest.mark.parametrize("loss", LOSSES)
 @with_virtual_wall_clock
@@ -70,6 +71,7 @@ async def test_each_deadline_keeps_its_place_among_the_events(cluster, loss, wor
     assert "process 'pickup'" not in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", LOSSES)
 @with_virtual_wall_clock
 async def test_an_event_that_came_too_late_for_a_cut_off_home_is_too_late_again(cluster, loss):
@@ -85,6 +87,7 @@ async def test_an_event_that_came_too_late_for_a_cut_off_home_is_too_late_again(
     assert texts.of("parcel") == ["remind", "return"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", LOSSES)
 @with_virtual_wall_clock
 async def test_a_saga_that_lags_takes_a_late_event_and_so_does_its_replay(cluster, loss):
@@ -102,6 +105,7 @@ async def test_a_saga_that_lags_takes_a_late_event_and_so_does_its_replay(cluste
     assert (texts.of("late"), texts.of("reminded late")) == (["thank"], ["remind", "thank"])
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_saga_that_lags_after_its_replay_takes_a_late_event(cluster):
     texts = Texts()
@@ -116,6 +120,7 @@ async def test_a_saga_that_lags_after_its_replay_takes_a_late_event(cluster):
     assert (texts.of("old"), texts.of("new")) == (["remind", "return"], ["thank"])
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_restored_saga_of_every_site_orders_by_timestamps_and_reports_nothing(cluster):
     texts = Texts()
@@ -130,6 +135,7 @@ async def test_a_restored_saga_of_every_site_orders_by_timestamps_and_reports_no
     assert (texts.of("parcel"), await exceptions_in(lisbon)) == (["remind", "return"], 0)
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_an_event_waits_behind_a_replayed_deadline_that_fails(cluster):
     def failing(state, event):
@@ -151,6 +157,7 @@ async def test_an_event_waits_behind_a_replayed_deadline_that_fails(cluster):
     assert (texts.of("parcel"), await ParkedEvents(lisbon.journal).all()) == (["remind", "return"], [])
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_deadline_that_sets_itself_again_without_a_delay_lets_events_pass(cluster):
     def impatient(state, event):
@@ -166,6 +173,7 @@ async def test_a_deadline_that_sets_itself_again_without_a_delay_lets_events_pas
     assert texts.of("parcel") == ["thank"]
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_the_stored_sample_keeps_its_order(tmp_path):

@@ -28,6 +28,7 @@ async def be_down_past_the_deadline(cluster, *others: str) -> Texts:
     return texts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [["lisbon"], ["lisbon", "oslo"]], ids=["two", "three"])
 @with_virtual_wall_clock
 async def test_deadlines_wait_until_each_member_was_heard_and_no_longer(cluster, others):
@@ -43,6 +44,7 @@ async def test_deadlines_wait_until_each_member_was_heard_and_no_longer(cluster,
     assert (texts.of("collected"), texts.of("forgotten")) == (["thank"], ["remind"])
 
 
+@pytest.mark.slow
 @with_virtual_wall_clock
 async def test_a_home_that_stays_alone_goes_on_and_delays_only_its_deadlines(cluster):
     texts = await be_down_past_the_deadline(cluster, "lisbon")

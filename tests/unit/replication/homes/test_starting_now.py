@@ -21,6 +21,7 @@ async def berlin_with_history(cluster):
     return berlin
 
 
+@pytest.mark.slow
 @each_follower
 @pytest.mark.parametrize("home", ["lisbon", EVERY_SITE])
 @pytest.mark.parametrize("dials", [True, False], ids=["dials", "listens"])
@@ -37,6 +38,7 @@ async def test_only_the_events_since_the_start_are_handled(cluster, follower, ho
     assert mails == ["sale"]
 
 
+@pytest.mark.slow
 @each_follower
 @pytest.mark.parametrize("home", ["lisbon", EVERY_SITE])
 @pytest.mark.parametrize("dials", [True, False], ids=["dials", "listens"])
@@ -60,6 +62,7 @@ async def test_a_slow_clock_costs_no_event_once_the_site_has_caught_up(
     assert mails == ["sale"]
 
 
+@pytest.mark.slow
 @each_follower
 @in_virtual_time
 async def test_a_site_that_is_only_cut_off_handles_all_that_arrives(cluster, follower):
@@ -73,6 +76,7 @@ async def test_a_site_that_is_only_cut_off_handles_all_that_arrives(cluster, fol
     assert mails == ["sale"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follower", [projection, receptor])
 @in_virtual_time
 async def test_the_history_stays_left_out_if_that_site_is_lost_at_once(cluster, follower):
@@ -88,6 +92,7 @@ async def test_the_history_stays_left_out_if_that_site_is_lost_at_once(cluster, 
     assert mails == ["sale"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follower", [projection, receptor])
 @pytest.mark.parametrize("dials", [True, False], ids=["dials", "listens"])
 @in_virtual_time

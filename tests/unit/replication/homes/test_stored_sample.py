@@ -15,6 +15,7 @@ from tests.unit.replication.homes.box_office import Sold, halls, projection, rec
 from tests.unit.replication.homes.newsletters import check_the_rest, newsletter
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_the_stored_sample_keeps_its_meaning(tmp_path):
@@ -31,6 +32,7 @@ async def test_the_stored_sample_keeps_its_meaning(tmp_path):
             await projection(lisbon.journal, [], home="lisbon").catch_up()
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_the_stored_marks_keep_their_meaning(tmp_path):
@@ -48,6 +50,7 @@ async def test_the_stored_marks_keep_their_meaning(tmp_path):
         assert late == ["open"]  # the other sales were made before its stored start
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 async def test_the_stored_checksums_and_answers_keep_their_meaning(tmp_path):

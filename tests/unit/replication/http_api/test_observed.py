@@ -38,6 +38,7 @@ async def test_an_index_follows_the_item_that_the_client_saw():
         assert await berlin.value("list") == ["insulin", "butter", "milk"]
 
 
+@pytest.mark.slow
 async def test_a_removal_spares_what_the_client_has_not_seen():
     async with api() as berlin:
         await berlin.do("cart", "ORSet", "add", "milk")

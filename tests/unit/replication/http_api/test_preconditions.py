@@ -75,6 +75,7 @@ async def test_a_star_needs_a_key_that_exists(is_observed):
         assert (await berlin.get("/keys"))["keys"] == []
 
 
+@pytest.mark.slow
 async def test_of_simultaneous_deletions_with_a_star_only_one_finds_the_key(monkeypatch):
     async def append_slowly(changes):
         await asyncio.sleep(0.05)  # the other requests arrive while the deletion is not yet durable

@@ -109,6 +109,7 @@ async def test_metrics_count_open_and_parked_workflows():
         assert [found[f'calliope_workflows_{each}{{name="shop"}}'] for each in ("open", "parked")] == [2, 1]
 
 
+@pytest.mark.slow
 async def test_a_card_stays_in_its_place_until_the_retry_has_succeeded(page):
     async def cards():
         parked = (await shop_among_followers(page))["parked"]
@@ -133,6 +134,7 @@ async def test_a_card_stays_in_its_place_until_the_retry_has_succeeded(page):
         assert await cards() == [("a", "parked")]
 
 
+@pytest.mark.slow
 async def test_without_a_worker_all_views_say_what_was_requested(page):
     async with (shop := operated.workflows_on(page.journal)).running():
         await operated.park(shop, "retry", "skip", "cancel")
@@ -161,6 +163,7 @@ async def test_without_a_worker_all_views_say_what_was_requested(page):
             await reaches(shop, workflow_id, state)
 
 
+@pytest.mark.slow
 async def test_a_parent_shows_its_children_and_its_last_report(page, monkeypatch):
     async with (shop := operated.workflows_on(page.journal)).running():
         await operated.start_family(shop)
@@ -183,6 +186,7 @@ async def test_a_parent_shows_its_children_and_its_last_report(page, monkeypatch
     assert [each["id"] for each in failed["workflows"]] == ["refused"]
 
 
+@pytest.mark.slow
 async def test_a_failing_step_and_an_unknown_function_are_stalls(page):
     async with (shop := operated.workflows_on(page.journal)).running():
         operated.rates.clear()
@@ -208,6 +212,7 @@ async def test_a_failing_step_and_an_unknown_function_are_stalls(page):
             await shop.result("lost")
 
 
+@pytest.mark.slow
 async def test_only_a_skip_ends_a_begun_workflow_whose_function_is_gone(page):
     await fill(page.journal)
     effects.clear()
@@ -289,6 +294,7 @@ async def test_the_stored_note_of_skills_is_read(sample):
     assert found == Skills(("charge", "order"), has_keys=True, limits=(("charge", 5, False),))
 
 
+@pytest.mark.slow
 async def test_a_search_finds_other_names_full_titles_and_parts_of_ids(page):
     async def found(text, **more):
         answer = await page.get("/ui/data/workflows", name="shop", prefix=text, **more)
@@ -305,6 +311,7 @@ async def test_a_search_finds_other_names_full_titles_and_parts_of_ids(page):
     assert await found("calliope") == await found("3f25", state="failed") == []
 
 
+@pytest.mark.slow
 async def test_the_events_of_workflows_count_for_the_rate(page):
     await fill(page.journal)
     activity = await page.get("/ui/data/activity", hide_own=1)
@@ -318,6 +325,7 @@ async def secretive(run: WorkflowRun, name: str) -> None:
     await run.gather(run.child(operated.single, f"sold out {name}", id="child"), run.step(do, f"sold out {name}"))
 
 
+@pytest.mark.slow
 async def test_no_route_shows_the_data_of_a_person_although_the_journal_has_the_keys(tmp_path):
     async with page_of(place=tmp_path / "j.db", keys=tmp_path / "keys.db") as page:
         functions = {"secretive": secretive, "single": operated.single, "priced": operated.priced}
@@ -332,6 +340,7 @@ async def test_no_route_shows_the_data_of_a_person_although_the_journal_has_the_
         assert "Lovelace" not in json.dumps(answers)
 
 
+@pytest.mark.slow
 async def test_an_operator_at_another_site_sees_no_false_stall_and_can_skip():
     async with two_apis() as (berlin, other):
         home, away = berlin.node.journal, other.node.journal

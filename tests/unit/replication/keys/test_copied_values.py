@@ -28,6 +28,7 @@ async def test_a_copy_is_independent_and_can_be_submitted(copied):
         assert (await node.replicator.get("form", LWWMap)).value == {"title": "Trip", "days": 3}
 
 
+@pytest.mark.slow
 async def test_a_copy_from_during_a_commit_cannot_be_submitted(copied):
     async with running() as a:
         form = await a.replicator.get("form", LWWMap)

@@ -79,6 +79,7 @@ async def test_a_key_that_is_renewed_during_a_partition_expires_at_its_new_time(
         assert await names(b) == []
 
 
+@pytest.mark.slow
 async def test_the_only_member_deletes_the_keys_of_a_removed_one():
     async with running() as a, running(await new_store("b~01"), cluster=Cluster("b")) as b:
         Wall(a)
@@ -91,6 +92,7 @@ async def test_the_only_member_deletes_the_keys_of_a_removed_one():
         assert await stored(b) == []
 
 
+@pytest.mark.slow
 async def test_a_deletion_right_after_a_start_removes_the_time():
     store, listed = await store_with_an_expiring_cart()
     async with running(store) as a:

@@ -47,6 +47,7 @@ async def test_a_step_that_was_not_written_does_not_undo_the_change_that_got_its
         assert await value_of(a, "note", Text) == "b"
 
 
+@pytest.mark.slow
 async def test_an_unknown_outcome_ends_the_history():
     async with running() as a:
         history = KeyHistory(a.replicator, "note", Text)

@@ -21,6 +21,7 @@ async def keys(tmp_path):
         yield node.replicator
 
 
+@pytest.mark.slow
 async def test_a_step_reads_few_cells_and_changes_no_earlier_value(keys, monkeypatch):
     history, first, read, cell = KeyHistory(keys, "board", ORMap), await keys.get("board", ORMap), [], cells._cell
     start = first.value

@@ -48,6 +48,7 @@ async def test_a_full_layer_of_the_key_filter_matches_about_one_other_key_in_a_h
     assert sum(stored_keys.may_hold(f"other-{number}") for number in range(10_000)) < 110
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_the_key_filter_matches_every_stored_key_and_few_others():
     stored_keys = await scanned([f"stored-{number}" for number in range(2_500)])

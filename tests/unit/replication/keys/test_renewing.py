@@ -33,6 +33,7 @@ async def test_times_that_were_replaced_take_no_memory(monkeypatch):
         assert await names(a) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_renewed", [True, False])
 async def test_an_expired_key_that_is_written_right_after_a_start_begins_anew(is_renewed):
     store, listed = await store_with_an_expiring_cart()

@@ -107,6 +107,7 @@ async def test_one_update_of_many_operations_is_one_change():
         assert (change.stream_id, change.writer, change.counter, len(change.items)) == ("cart", "a~01", 1, 20_000)
 
 
+@pytest.mark.slow
 async def test_an_update_is_visible_only_after_it_is_durable():
     async with running() as a:
         a.store.gate = anyio.Event()
@@ -118,6 +119,7 @@ async def test_an_update_is_visible_only_after_it_is_durable():
         assert await value_of(a, "visits", GCounter) == 1
 
 
+@pytest.mark.slow
 async def test_updates_build_on_pending_updates():
     async with running() as a:
         a.store.gate = anyio.Event()
@@ -153,6 +155,7 @@ async def test_a_failed_commit_leaves_state_and_value_as_before():
         assert await value_of(a, "cart", ORSet) == {"bread", "milk"}
 
 
+@pytest.mark.slow
 async def test_updates_that_build_on_a_failed_commit_fail_too():
     async with running() as a:
         a.store.gate, errors = anyio.Event(), []
@@ -187,6 +190,7 @@ async def test_a_commit_that_failed_without_a_known_outcome_is_read_back():
         assert [changes[0].counter for changes in a.store.commits] == [1, 2]
 
 
+@pytest.mark.slow
 async def test_a_cancelled_update_that_was_submitted_is_written_as_a_whole():
     async with running() as a:
         a.store.gate = anyio.Event()
@@ -216,6 +220,7 @@ async def test_a_function_that_raises_has_changed_nothing():
         assert await value_of(a, "cart", ORSet) == {"bread"}
 
 
+@pytest.mark.slow
 async def test_rights_are_not_spent_twice_by_updates_that_are_under_way():
     async with running() as a:
         await a.replicator.update("stock", BoundedCounter, lambda stock: stock.increment(3))
@@ -273,6 +278,7 @@ async def test_a_key_has_one_type():
             assert (caught.value.key, caught.value.expected, caught.value.actual) == ("cart", "GCounter", "ORSet")
 
 
+@pytest.mark.slow
 async def test_a_pending_update_fixes_the_type_of_its_key():
     async with running() as a:
         a.store.gate = anyio.Event()
@@ -351,6 +357,7 @@ async def test_a_replicator_can_switch_to_another_log():
         assert await value_of(a, "visits", GCounter) == 11
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_another_process", [False, True])
 async def test_an_update_that_waits_while_the_log_changes_is_prepared_again(by_another_process):
     async with running() as a:
@@ -381,6 +388,7 @@ async def test_updates_fail_when_the_replicator_ends():
     assert (await a.replicator.get("visits", GCounter)).value == 1
 
 
+@pytest.mark.slow
 async def test_a_closed_journal_ends_the_replicator():
     store = await new_store()
     async with running(store) as a:

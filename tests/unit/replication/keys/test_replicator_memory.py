@@ -83,6 +83,7 @@ async def test_the_cache_is_bounded_by_number_and_by_bytes():
         assert len(await value_of(a, "set-0", ORSet)) == 500
 
 
+@pytest.mark.slow
 async def test_keys_that_grow_through_remote_operations_are_counted_as_they_grow():
     async with running(cached_bytes_max=60_000) as a, running(log_id="b~01") as b:
         for number in range(5):
@@ -108,6 +109,7 @@ async def test_keys_that_are_dropped_leave_memory_at_once_and_do_not_wait_for_th
             gc.enable()
 
 
+@pytest.mark.slow
 async def test_keys_in_use_stay_in_the_cache():
     async with running() as earlier:
         for key in "abc":
@@ -121,6 +123,7 @@ async def test_keys_in_use_stay_in_the_cache():
         assert a.store.state_loads == 3
 
 
+@pytest.mark.slow
 async def test_a_key_with_updates_under_way_stays_in_the_cache():
     async with running(cached_keys_max=1) as a:
         a.store.gate = anyio.Event()
@@ -135,6 +138,7 @@ async def test_a_key_with_updates_under_way_stays_in_the_cache():
         assert await value_of(a, "visits", GCounter) == 2
 
 
+@pytest.mark.slow
 async def test_a_key_that_is_about_to_be_updated_stays_in_the_cache():
     async with running(cached_keys_max=1) as a:
         a.store.gate = anyio.Event()

@@ -39,6 +39,7 @@ async def test_a_removal_in_a_value_keeps_later_additions_of_others():
         assert cart.value == await value_of(b, "cart", ORSet) == {"milk"}
 
 
+@pytest.mark.slow
 async def test_pending_updates_stay_pending_when_remote_operations_arrive():
     async with two_replicas() as (a, b):
         await b.replicator.update("n", PNCounter, lambda n: n.increment(10))
@@ -134,6 +135,7 @@ async def test_waiting_for_a_version_times_out():
             await a.replicator.wait_until_version(VersionToken("b~01", 7), timeout=0)
 
 
+@pytest.mark.slow
 async def test_a_version_that_comes_with_a_snapshot_is_waited_for_too():
     async with running() as a, anyio.create_task_group() as tasks:
         tasks.start_soon(a.replicator.wait_until_version, VersionToken("b~01", 7))

@@ -73,6 +73,7 @@ async def test_an_empty_export_is_one_empty_page():
         assert tuple(await a.replicator._machinery.export_states("", 100)) == ([], "", True)
 
 
+@pytest.mark.slow
 async def test_followers_see_merged_states_and_updates_under_way_are_kept():
     async with two_replicas() as (a, b):
         await increment(a, n=5)

@@ -92,6 +92,7 @@ async def test_what_was_removed_later_waits_for_its_turn():
         assert set((await state_of(a))._writes) == {"second"}
 
 
+@pytest.mark.slow
 async def test_readers_of_a_key_do_not_see_that_something_was_forgotten():
     store = await new_store()
     async with running(store, tidied=lambda: store.vector) as a:

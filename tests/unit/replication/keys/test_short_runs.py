@@ -93,6 +93,7 @@ async def test_a_deletion_waits_in_the_log_until_all_members_hold_it():
     assert await kept(store) == []
 
 
+@pytest.mark.slow
 async def test_forgotten_keys_take_no_place_of_later_deletions_and_cause_no_checkpoint():
     store, keys = await filled(2 * LEFT_DELETIONS_MAX)
     before = store.checkpoint
@@ -104,6 +105,7 @@ async def test_forgotten_keys_take_no_place_of_later_deletions_and_cause_no_chec
     assert await kept(store) == []
 
 
+@pytest.mark.slow
 async def test_many_keys_that_were_deleted_at_once_go_when_a_late_member_has_come():
     (store, keys), laptop = await filled(100), await new_store("b~01")
     async with short_run(store, laptop) as a:

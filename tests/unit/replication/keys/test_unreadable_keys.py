@@ -207,6 +207,7 @@ async def test_a_follower_of_a_prefix_keeps_no_old_value_and_can_go_on(caplog):
             assert "leaves a key out" in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_snapshot_that_cannot_be_read_keeps_an_update_under_way():
     async with running(log_id="w~01") as writer:
         await writer.replicator.update("lot", BIDS[3], lambda lot: lot.bid(1))

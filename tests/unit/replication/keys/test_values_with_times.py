@@ -101,6 +101,7 @@ async def test_a_value_and_its_time_are_one_log_entry_however_large_the_value_is
         assert (await stored(a), await end_of(a, "cart")) == ([], None)
 
 
+@pytest.mark.slow
 async def test_a_replica_that_holds_only_some_entries_of_a_commit_has_no_value_without_its_time():
     keys = [key for key in map(str, range(3000)) if register_of(key) == register_of("0")][:5]
     async with two_replicas() as (a, b):
@@ -114,6 +115,7 @@ async def test_a_replica_that_holds_only_some_entries_of_a_commit_has_no_value_w
             assert await names(b) == sorted([key for key in keys if await end_of(b, key)])
 
 
+@pytest.mark.slow
 @WRITES
 async def test_a_cancelled_or_failed_update_leaves_both_or_neither(write):
     async with running() as a:
@@ -191,6 +193,7 @@ async def test_the_quorum_of_a_renewal_holds_its_time():
         assert (await end_of(a, "cart"), await end_of(b, "cart")) == (90, 60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("renewal", [renew, lambda a, key: a.replicator.expire(key, 3600)], ids=["update", "expire"])
 async def test_a_renewal_does_not_undo_a_logout_that_is_not_durable_yet(renewal):
     async with running() as a:
@@ -200,6 +203,7 @@ async def test_a_renewal_does_not_undo_a_logout_that_is_not_durable_yet(renewal)
         assert (await names(a), await end_of(a, "session")) == ([], 3600)
 
 
+@pytest.mark.slow
 async def test_concurrent_updates_of_an_expired_key_delete_the_old_value_once():
     async with running() as a:
         wall = Wall(a)
@@ -209,6 +213,7 @@ async def test_concurrent_updates_of_an_expired_key_delete_the_old_value_once():
         assert (await value_of(a, "cart", ORSet), await end_of(a, "cart")) == ({0, 1, 2}, 120)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deletion", DELETIONS)
 async def test_a_deletion_removes_an_earlier_time_in_its_own_commit_and_spares_a_later_one(deletion):
     async with running() as a:

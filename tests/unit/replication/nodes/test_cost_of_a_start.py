@@ -20,6 +20,7 @@ def counted(monkeypatch, owner, name):
     return calls
 
 
+@pytest.mark.slow
 async def test_a_second_start_makes_three_commits_and_one_reader(tmp_path, monkeypatch):
     monkeypatch.setattr(read_lane, "PATIENCE_SECONDS", 600.0)
     async with Node.open(tmp_path / "node.db", replica_id="berlin") as node:

@@ -57,6 +57,7 @@ async def depot_and_van(url: Path | str = "memory://") -> AsyncIterator[tuple[No
                 yield depot, van
 
 
+@pytest.mark.slow
 async def test_a_lost_operation_is_repeated_before_the_next_gossip_round(lose):
     sent = lose(lambda message: isinstance(message, Entries))
     async with depot_and_van() as (depot, van):

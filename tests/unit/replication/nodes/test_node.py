@@ -231,6 +231,7 @@ async def test_a_message_that_is_too_large_for_any_peer_is_logged_and_the_node_c
         assert (await lisbon.replicator.get("visits", GCounter)).value == 1
 
 
+@pytest.mark.slow
 async def test_a_peer_that_does_not_read_is_disconnected_and_the_log_says_so(monkeypatch, caplog):
     monkeypatch.setattr(outbox, "OUTBOX_BYTES_MAX", 2_000)
     monkeypatch.setattr(memory, "QUEUE_MESSAGES_MAX", 1)

@@ -224,6 +224,7 @@ def test_a_memory_network_works_through_a_bridge():
         bridge.call(b.replicator.update, "visits", GCounter, GCounter.increment, replicas=2, timeout=PATIENCE_SECONDS)
 
 
+@pytest.mark.slow
 def test_the_node_of_the_manual_stays_open_across_cells(tmp_path, monkeypatch):
     page = (Path(__file__).parents[4] / "docs/learn/examples.md").read_text(encoding="utf-8")
     first, later, last = re.split(r"# In .*", page.split("```py\n")[1].split("```")[0])

@@ -43,6 +43,7 @@ async def test_replicas_that_only_a_dead_one_had_connected_find_each_other(netwo
         await value_of(b, 2)
 
 
+@pytest.mark.slow
 async def test_a_peer_is_added_to_a_running_node_and_removed_from_it(network):
     async with node_of(network, "a") as a, node_of(network, "b") as b:
         with pytest.raises(QuorumTimeoutError):
@@ -68,6 +69,7 @@ async def test_its_own_address_among_the_peers_is_not_a_replica_to_wait_for(netw
         await a.replicator.update("n", GCounter, GCounter.increment, replicas="all")
 
 
+@pytest.mark.slow
 async def test_two_addresses_of_one_replica_count_once(network):
     async with node_of(network, "b", "a") as b:
         async with node_of(network, "a"):

@@ -187,6 +187,7 @@ async def test_the_page_lists_collections_records_and_keys_without_a_node(device
         assert ["is no record" in each["error"] for each in others] == [True, True]
 
 
+@pytest.mark.slow
 async def test_records_do_not_crowd_out_keys_in_the_status_on_a_terminal(tmp_path, monkeypatch):
     async def on_terminal(*options):
         screen = StringIO()

@@ -31,6 +31,7 @@ class Project:
 START = Project([Step("1"), Step("2")], Step("lead"), {"db": {"host": "a", "port": 1}, "size": 1})
 
 
+@pytest.mark.slow
 async def test_edits_at_any_depth_merge_and_a_removal_beats_an_edit_inside(tmp_path):
     async with pair(tmp_path, Project) as both:
         await both.anna.things.insert(START, id="p")
@@ -74,6 +75,7 @@ class Later(Earlier):
     steps: Annotated[list[Step], Json] = field(default_factory=lambda: [Step("1")])
 
 
+@pytest.mark.slow
 async def test_the_first_edits_of_an_added_field_both_stay(tmp_path):
     async with pair(tmp_path, Later) as both:
         await both.anna.node.replicator.update(

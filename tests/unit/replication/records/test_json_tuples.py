@@ -121,6 +121,7 @@ class Drawing:
     shapes: Annotated[list[Shape], Json]
 
 
+@pytest.mark.slow
 async def test_a_point_that_two_people_drag_stays_one_point(tmp_path):
     async with pair(tmp_path, Drawing) as both:
         await both.anna.things.insert(Drawing([Shape("dot", Point(1, 2), [])]), id="d")
@@ -135,6 +136,7 @@ async def test_a_point_that_two_people_drag_stays_one_point(tmp_path):
         assert await both.ben.things.find() == {"d": drawing}
 
 
+@pytest.mark.slow
 async def test_a_new_index_and_a_reader_without_the_class_see_the_tuple(tmp_path):
     drawing = Drawing([Shape("dot", Point(1, 2), [])])
     async with alone(tmp_path, Drawing) as (node, _, things):

@@ -38,6 +38,7 @@ def board(count=40):
     return Board([*map(Task, range(count))])
 
 
+@pytest.mark.slow
 async def test_edits_that_alternate_between_records_read_only_the_changed_cells(tmp_path):
     async with alone(tmp_path, Board) as (_, _, things):
         ids, calls = await things.insert([board(), board(41)]), []

@@ -48,6 +48,7 @@ async def test_a_change_follows_a_cancelled_edit_that_is_still_being_stored(both
     assert (stored.score, stored.notes) == ((2, "abb") if then == "edit" else (1, "ab"))
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_a_watch_ends_when_the_node_closes_before_the_records(tmp_path):
     async def watch() -> None:

@@ -27,6 +27,7 @@ async def first(source):
         return await anext(results)
 
 
+@pytest.mark.slow
 async def test_each_entrance_takes_a_template(device):
     things, records, where = device.things, device.records, t"site = {ODD} AND due = {DUE}"
     query = t"SELECT id, {7} AS seven FROM things WHERE {where}"
@@ -38,6 +39,7 @@ async def test_each_entrance_takes_a_template(device):
     assert records.columns(query) == ["id", "seven"]
 
 
+@pytest.mark.slow
 async def test_values_are_converted_as_named_ones_are(device):
     key, limit, _tiers = 'a"b', 1, 2
     for where, expected in [
@@ -96,6 +98,7 @@ async def test_a_text_never_becomes_sql(device):
     assert await device.things.find(t"{'score > 0'}") == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_named", [False, True])
 async def test_a_live_query_keeps_the_values_that_it_was_given(device, is_named):
     days = [LATER]

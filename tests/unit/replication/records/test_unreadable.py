@@ -73,6 +73,7 @@ async def folder(tmp_path):
     return tmp_path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [InDataclass, InAttrs, InStruct, InModel])
 async def test_a_query_raises_only_if_the_record_is_in_its_result(folder, kind):
     async with alone(folder, kind, search=["room"]) as (_, records, things):
@@ -91,6 +92,7 @@ async def test_a_query_raises_only_if_the_record_is_in_its_result(folder, kind):
         assert await records.sql("SELECT count(*) FROM things WHERE kind = 'workshop'") == [(1,)]
 
 
+@pytest.mark.slow
 async def test_a_field_without_a_certain_value_is_null(folder):
     async with alone(folder, Stamped) as (_, records, things):
         assert await records.sql("SELECT count(room), count(floor), count(created) FROM things") == [(3, 0, 0)]

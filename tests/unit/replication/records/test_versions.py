@@ -247,6 +247,7 @@ async def test_unreadable_records_are_logged_once_after_each_start(tmp_path, cap
         assert caplog.text.count("things has records that do not fit") == count
 
 
+@pytest.mark.slow
 async def test_an_enum_that_auto_has_numbered_is_read_but_not_written(tmp_path):
     class Explicit(Enum):
         NEW = 1

@@ -162,6 +162,7 @@ def test_each_option_has_an_effect_that_is_tested():
 
 
 # One parameter, because a selection of the tests runs each value of a parameter, but not each combination.
+@pytest.mark.slow
 @pytest.mark.parametrize("case", [f"{option}: {entrance}" for option in EFFECTS for entrance in ENTRANCES])
 async def test_an_option_has_its_effect_through_an_entrance(case):
     option, name = case.split(": ")

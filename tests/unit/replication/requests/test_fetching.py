@@ -72,6 +72,7 @@ REMOVALS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.event_loops("asyncio")
 @pytest.mark.parametrize("replicas", ["majority", "all"])
@@ -158,6 +159,7 @@ async def test_a_write_that_joins_a_fetch_late_in_a_long_turn_has_its_whole_time
     assert timeouts == [9]
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 async def test_the_writes_of_one_key_keep_their_order_and_share_commits(monkeypatch):
     async def append():
@@ -182,6 +184,7 @@ async def cut_off(cluster):
     return nodes[0].replicator, nodes[2].replicator
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_without_a_majority_the_update_is_stored_before_its_timeout_and_raises(cluster):
     a, c = await cut_off(cluster)
@@ -193,6 +196,7 @@ async def test_without_a_majority_the_update_is_stored_before_its_timeout_and_ra
     assert "x" in await a.get("set", ORSet, "all", LONG)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_update_whose_fetch_timed_out_raises_even_if_it_is_confirmed(cluster):
     a, c = await cut_off(cluster)
@@ -217,6 +221,7 @@ async def test_a_repetition_of_a_confirmed_request_needs_no_other_replica(cluste
     assert await c.replicator.update("list", RGA, lambda items: items.append(1), **options) == first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cancelled", [0, 1])
 @pytest.mark.parametrize("pause", [0, 0.1])
 @in_virtual_time
@@ -251,6 +256,7 @@ async def test_an_increment_does_not_overtake_an_earlier_reset(cluster):
     assert (await a.replicator.get("n", GCounter)).value == 1
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_request_that_waits_for_an_absent_member_holds_up_no_other_write(cluster):
     a, _ = await cut_off(cluster)

@@ -126,6 +126,7 @@ async def test_a_reader_that_lacks_entries_says_that_it_is_catching_up(monkeypat
         assert error.acknowledged == ("a", "b")
 
 
+@pytest.mark.slow
 async def test_a_newcomer_that_needs_a_snapshot_is_catching_up(monkeypatch):
     async with MemoryNetwork() as network, node_of(network, "a") as a:
         await write(a, 1)

@@ -61,6 +61,7 @@ REMOVALS = {  # the type, the addition, and the removal; None deletes the key
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", REMOVALS)
 @in_virtual_time
 async def test_a_removal_that_has_missed_an_addition_is_refused_and_a_new_id_removes_it(cluster, name):
@@ -96,6 +97,7 @@ PARTLY_UNSEEN = {  # the type, how to add a name, and how to remove "ada" and "e
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PARTLY_UNSEEN)
 @in_virtual_time
 async def test_a_removal_that_has_skipped_an_unseen_element_is_refused(cluster, name):
@@ -109,6 +111,7 @@ async def test_a_removal_that_has_skipped_an_unseen_element_is_refused(cluster, 
         await call(**ONCE)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_part_from_which_nothing_was_removed_is_changed_again_after_a_fetch(cluster):
     eu, asia = await cut_off(cluster, ORMap, in_map(add("ada")))
@@ -141,6 +144,7 @@ async def test_a_worker_tells_its_shared_node_whether_its_function_has_skipped_a
                 assert (await asia.replicator.get("k", RWSet, "all", 60)).value == {"eve"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["k", "unknown"])
 @in_virtual_time
 async def test_a_removal_that_has_changed_nothing_runs_again_after_a_fetch(cluster, key):
@@ -155,6 +159,7 @@ async def test_a_removal_that_has_changed_nothing_runs_again_after_a_fetch(clust
     assert "eve" in await eu.get(key, ORSet, "all")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_removal_that_has_missed_nothing_counts_once_also_after_a_restart_and_further_own_changes(cluster):
     eu, asia = await cut_off(cluster)
@@ -168,6 +173,7 @@ async def test_a_removal_that_has_missed_nothing_counts_once_also_after_a_restar
     assert (await eu.get("k", ORSet, "all")).value == {"bob", "eve"}
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_another_replica_refuses_the_repetition_too(cluster):
     eu, asia = await cut_off(cluster)
@@ -197,6 +203,7 @@ async def test_a_repetition_that_begins_while_the_first_attempt_fetches_is_refus
             await call(**ONCE, timeout=60)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_removal_of_what_an_uncommitted_update_has_added_counts_once(cluster):
     eu, asia = await cut_off(cluster)
@@ -214,6 +221,7 @@ async def test_a_removal_of_what_an_uncommitted_update_has_added_counts_once(clu
     assert (await eu.get("k", ORSet, "all")).value == {"ada", "bob"}
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_deletion_succeeds_if_the_key_is_gone_although_others_have_changed_it(cluster):
     eu, asia = await cut_off(cluster)
@@ -223,6 +231,7 @@ async def test_a_deletion_succeeds_if_the_key_is_gone_although_others_have_chang
     await call(**ONCE)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_edit_that_can_miss_nothing_succeeds_on_a_busy_key_and_counts_once(cluster):
     eu, asia = await cut_off(cluster, Text, lambda text: text.set("a cat"))
@@ -233,6 +242,7 @@ async def test_an_edit_that_can_miss_nothing_succeeds_on_a_busy_key_and_counts_o
     assert (await eu.get("k", Text, "all")).value == " cats"
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_removal_that_has_fetched_is_not_refused_after_later_changes(cluster):
     eu, asia = await cut_off(cluster)

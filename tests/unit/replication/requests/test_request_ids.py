@@ -60,6 +60,7 @@ async def test_simultaneous_attempts_count_once():
         assert await visits(a) == 2
 
 
+@pytest.mark.slow
 async def test_each_receipt_follows_its_change_in_the_same_commit(monkeypatch):
     monkeypatch.setattr(requests, "REGISTERS_MAX", 1)
     async with running() as a:
@@ -75,6 +76,7 @@ async def test_each_receipt_follows_its_change_in_the_same_commit(monkeypatch):
         assert [key for commit in keys for key in commit[1::2]] == [f"{REQUESTS}0"] * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1_000, 100_000])
 async def test_no_entry_ends_between_a_change_and_its_receipt(size):
     def add(number, cart):

@@ -42,6 +42,7 @@ CALLS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", CALLS)
 @pytest.mark.parametrize("peers", ["a", "abc"])
 @in_virtual_time
@@ -59,6 +60,7 @@ async def test_new_nodes_do_not_wait_for_a_member_that_has_long_been_off(cluster
         jobs.start_soon(job, "third")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_restarted_node_that_has_missed_a_join_does_not_wait_either(cluster):
     await with_a_laptop_that_is_off(cluster)
@@ -70,6 +72,7 @@ async def test_a_restarted_node_that_has_missed_a_join_does_not_wait_either(clus
         await CALLS["read"](node)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_suspected_member_does_not_count_as_heard_with_other_settings(cluster):
     await with_a_laptop_that_is_off(cluster)
@@ -83,6 +86,7 @@ async def test_a_suspected_member_does_not_count_as_heard_with_other_settings(cl
         await anyio.sleep(0.5)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_new_node_counts_its_own_time_before_it_reports_or_removes_a_member(cluster, caplog):
     await with_a_laptop_that_is_off(cluster)
@@ -93,6 +97,7 @@ async def test_a_new_node_counts_its_own_time_before_it_reports_or_removes_a_mem
     assert (await removed(node), caplog.text) == (set(), "")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_suspected_member_is_alive_again_when_it_returns(cluster):
     await with_a_laptop_that_is_off(cluster)

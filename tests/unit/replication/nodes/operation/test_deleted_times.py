@@ -43,6 +43,7 @@ DELETIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deletion", DELETIONS)
 @in_virtual_time
 async def test_a_value_that_outlives_a_deletion_keeps_its_time(cluster, deletion):
@@ -55,6 +56,7 @@ async def test_a_value_that_outlives_a_deletion_keeps_its_time(cluster, deletion
     assert await outcome(cluster) == ({"new", "further"}, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", ["at once", "in the same commit", "on another node", "after a restart", "later"])
 @in_virtual_time
 async def test_a_value_that_follows_a_deletion_gets_no_older_time(cluster, moment):

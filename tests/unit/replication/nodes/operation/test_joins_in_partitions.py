@@ -45,6 +45,7 @@ async def two_join_the_cut_off_one(cluster, seconds: float = 10) -> None:
     await join(cluster, "de", "c")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [0, 1, 2.5, 60])
 @in_virtual_time
 async def test_only_the_large_side_has_a_majority_until_the_partition_ends(cluster, seconds):
@@ -58,6 +59,7 @@ async def test_only_the_large_side_has_a_majority_until_the_partition_ends(clust
     await have_majority(cluster, "abcde")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_small_side_still_waits_after_restarts_and_tells_later_newcomers(cluster):
     await two_join_the_cut_off_one(cluster)
@@ -69,6 +71,7 @@ async def test_the_small_side_still_waits_after_restarts_and_tells_later_newcome
     await wait_for_a(cluster, "cdef")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_removal_of_the_lost_members_restores_the_majority(cluster):
     await two_join_the_cut_off_one(cluster)
@@ -77,6 +80,7 @@ async def test_the_removal_of_the_lost_members_restores_the_majority(cluster):
     await have_majority(cluster, "cde")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_neither_half_gets_a_majority_by_a_new_node(cluster):
     await cluster.form("abcd")
@@ -90,6 +94,7 @@ async def test_neither_half_gets_a_majority_by_a_new_node(cluster):
         await have_majority(cluster, "x")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_large_side_keeps_its_majority_when_nodes_join_it(cluster):
     await cluster.form("abc")
@@ -99,6 +104,7 @@ async def test_the_large_side_keeps_its_majority_when_nodes_join_it(cluster):
     await have_majority(cluster, "abde")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_rollout_that_kills_two_members_in_turn_keeps_its_majority(cluster):
     await cluster.form("abcd")
@@ -119,6 +125,7 @@ async def test_a_star_keeps_its_majority_if_its_first_leaf_is_lost_before_the_se
     await have_majority(cluster, "bc")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_leaf_of_a_new_star_keeps_its_majority_if_two_leaves_die_after_its_first_call(cluster):
     await cluster.start("a")
@@ -129,6 +136,7 @@ async def test_a_leaf_of_a_new_star_keeps_its_majority_if_two_leaves_die_after_i
     await have_majority(cluster, "e")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_larger_cluster_stores_no_witnesses(cluster, monkeypatch):
     monkeypatch.setattr(witnesses, "MEMBERS_MAX", 2)

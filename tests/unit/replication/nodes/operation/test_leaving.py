@@ -43,6 +43,7 @@ async def states(node):
     return {member.replica_id: member.state for member in await node.members()}
 
 
+@pytest.mark.slow
 async def test_a_node_hands_over_what_it_wrote_offline_and_leaves(network, caplog):
     async with node_of(network, "a") as a, node_of(network, "b", "a") as b:
         await count(b, 2)

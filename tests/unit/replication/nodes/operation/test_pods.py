@@ -21,6 +21,7 @@ def share_address(network, names):
     network.connected = lambda dialler, to: connected(dialler, next(turns[dialler]) if to == "peers" else to)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_new_pods_are_ready_soon_but_not_while_they_know_only_each_other(cluster):
     async def is_ready():
@@ -45,6 +46,7 @@ async def test_a_node_that_dials_a_member_or_has_members_is_ready_at_once(cluste
     assert await b.why_not_ready() == ""
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_pod_that_lingers_after_its_leave_causes_no_warning(cluster, caplog):
     _, b, _ = await cluster.form("abc")  # it dials one peer, and the other one dials it
@@ -54,6 +56,7 @@ async def test_a_pod_that_lingers_after_its_leave_causes_no_warning(cluster, cap
     assert caplog.messages == []
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_pods_that_leave_together_report_no_split(cluster, caplog):
     a, b, c, _ = await cluster.form("abcd")
@@ -69,6 +72,7 @@ async def test_pods_that_leave_together_report_no_split(cluster, caplog):
     assert (await removed(c), caplog.messages) == ({"a", "b"}, [])
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_recipe_of_the_manual_removes_the_dead_pods_that_no_node_removes(cluster):
     async def pod_names():

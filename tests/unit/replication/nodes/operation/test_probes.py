@@ -51,11 +51,13 @@ async def test_a_new_node_is_healthy_but_not_ready_until_a_peer_answers():
         assert "no replica has answered" in (await berlin.get("/ready", 503))["error"]
 
 
+@pytest.mark.slow
 async def test_the_first_node_is_ready_when_an_address_leads_to_itself(network):
     async with node_of(network, "a", "a", "b", "c") as a:
         await until_readiness(a, "")
 
 
+@pytest.mark.slow
 async def test_a_node_is_not_ready_while_it_is_cut_off(network):
     async with node_of(network, "a"), node_of(network, "b", "a") as b:
         await until_readiness(b, "")
@@ -77,6 +79,7 @@ async def test_a_young_node_stays_ready_when_all_other_members_are_removed(netwo
         assert await b.why_not_ready() == ""
 
 
+@pytest.mark.slow
 async def test_a_node_is_not_ready_while_it_lacks_entries(network):
     may_store = anyio.Event()
 
@@ -97,6 +100,7 @@ async def test_a_node_is_not_ready_while_it_lacks_entries(network):
             assert (await b.replicator.get("n", GCounter)).value == 1
 
 
+@pytest.mark.slow
 async def test_a_removed_node_fails_both_probes_and_refuses_writes_but_shows_its_status(network):
     async with node_of(network, "a") as a, node_of(network, "b", "a") as b, api_of(b) as opened:
         await opened.do("n", "GCounter", "increment", 1, replicas=2)

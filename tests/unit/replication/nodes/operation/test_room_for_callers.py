@@ -56,6 +56,7 @@ async def without_its_other_member(cluster):
     return a
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_callers_do_not_wait_while_the_only_member_deletes_expired_keys(cluster):
     a = await cluster.start("a")
@@ -64,6 +65,7 @@ async def test_callers_do_not_wait_while_the_only_member_deletes_expired_keys(cl
     assert await stored_keys(a, "requests/") == []
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_callers_do_not_wait_while_expired_keys_that_have_waited_are_deleted(cluster):
     a = await without_its_other_member(cluster)
@@ -74,6 +76,7 @@ async def test_callers_do_not_wait_while_expired_keys_that_have_waited_are_delet
     assert await stored_keys(a, "requests/") == []
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_callers_do_not_wait_while_deleted_keys_are_forgotten(cluster):
     a = await without_its_other_member(cluster)
@@ -84,6 +87,7 @@ async def test_callers_do_not_wait_while_deleted_keys_are_forgotten(cluster):
     assert await stored_keys(a, "requests/") == []
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_callers_do_not_wait_while_keys_are_tidied(cluster):
     cluster.settings = Settings(garbage_bytes=0)
@@ -96,6 +100,7 @@ async def test_callers_do_not_wait_while_keys_are_tidied(cluster):
     assert [key for key in KEYS[:40] if not (await a.replicator._keys.look(key)).is_tidy] == []
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_other_tasks_run_while_the_expired_keys_that_wait_are_checked(cluster):
     a = await without_its_other_member(cluster)

@@ -47,6 +47,7 @@ def hinder(node, method, *, seconds=0.0, error=None):
     setattr(node.journal.store, method, hindered)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_key_that_expires_after_its_writer_has_left_leaves_nothing(cluster, virtual_wall_clock):
     a, b, c = await cluster.form("abc")
@@ -84,6 +85,7 @@ async def test_a_write_that_is_concurrent_with_the_forgetting_of_sealed_logs_sta
     assert await elements(a) == await elements(b) == {"late"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("writers", ["", "a", "ab"])
 @pytest.mark.parametrize("crdt", [GCounter, ORSet])
 @in_virtual_time
@@ -172,6 +174,7 @@ async def test_a_sealed_node_still_reports_expired_keys(cluster, virtual_wall_cl
     assert [update.is_deleted for update in updates] == [False, True]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_node_with_personal_data_hands_over_its_keys_and_seals(cluster):
     a, b = await cluster.form("ab", keys=True)
@@ -202,6 +205,7 @@ async def test_a_node_leaves_although_no_peer_can_store_its_seal(cluster):
     assert "later" in await b.replicator.get("set", ORSet, replicas="all")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause", [0, 1, 10])
 @in_virtual_time
 async def test_a_second_node_leaves_although_no_peer_can_store_the_seal_of_the_first(cluster, pause):
@@ -220,6 +224,7 @@ async def test_a_second_node_leaves_although_no_peer_can_store_the_seal_of_the_f
     assert await records_after_upkeep(a) == ["set"]  # the lost seals do not hold back the stable version
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_second_node_must_hand_over_the_write_before_the_seal_of_the_first(cluster):
     a, b, c = await cluster.form("abc")
@@ -244,6 +249,7 @@ async def test_a_leave_with_a_seal_waits_for_two_commits_of_each_node(cluster, s
     assert await stored_keys(a, SEALS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leavers", ["a", "c", "bc"])
 @in_virtual_time
 async def test_nodes_that_are_slow_to_store_their_removal_cause_no_warning(cluster, caplog, leavers):
@@ -291,6 +297,7 @@ async def test_a_node_that_is_sealing_takes_over_from_no_other(cluster):
         await fail_to_leave(a)
 
 
+@pytest.mark.slow
 @pytest.mark.anyio
 @pytest.mark.parametrize("has_mark_file", [False, True])
 @pytest.mark.parametrize("is_connected", [False, True])

@@ -28,6 +28,7 @@ async def visit(cluster, name, *, restarts):
     return device._core.stable, stable
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 @in_virtual_time
 async def test_the_stable_version_waits_for_an_absent_device_and_then_reaches_all(cluster, restarts, monkeypatch):

@@ -30,6 +30,7 @@ async def is_cleaned_up(node) -> bool:
     return await stored_keys(node, "old") == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["ac", "abc"])
 @pytest.mark.parametrize("ending", ["remove", "leave", "remove and restart", "restart and remove", "upgrade"])
 @in_virtual_time
@@ -57,6 +58,7 @@ async def test_nothing_waits_for_a_former_members_address(cluster, caplog, names
     assert advised(caplog) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("address", ["d", "c"])
 @in_virtual_time
 async def test_a_newly_listed_address_counts_after_a_removal(cluster, caplog, address):
@@ -79,6 +81,7 @@ async def test_a_newly_listed_address_counts_after_a_removal(cluster, caplog, ad
     assert await is_cleaned_up(a)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_address_of_a_node_that_never_came_is_reported_but_not_that_of_a_silent_member(cluster, caplog):
     a = await with_one_list(cluster, "abc")
@@ -92,6 +95,7 @@ async def test_the_address_of_a_node_that_never_came_is_reported_but_not_that_of
     assert a._silent_addresses.long_silent() == {}
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_node_that_cannot_reach_its_own_listed_address_reports_it(cluster, caplog):
     cluster.network.cut("a", "a")
@@ -100,6 +104,7 @@ async def test_a_node_that_cannot_reach_its_own_listed_address_reports_it(cluste
     assert advised(caplog) == ["a"]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_address_that_holds_nothing_back_is_not_reported(cluster, caplog):
     a = await with_one_list(cluster, "abc")
@@ -123,6 +128,7 @@ async def test_a_node_whose_server_is_unreachable_gets_no_advice(cluster, caplog
     assert advised(caplog) == []
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_device_that_reaches_another_device_but_not_its_hub_gets_no_advice(cluster, caplog):
     device = await with_one_list(cluster, ["device", "hub", "neighbour"])

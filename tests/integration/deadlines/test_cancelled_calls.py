@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from calliope.stores.postgres.replica.lease import LOOK_SECONDS
-from replication.operation import sync_status
+from replication.operation import homes, sync_status
 from tests.helpers import nats, postgres
 from tests.integration.deadlines.outages import NO_TIMEOUTS, Outage, mistakes_in
 from tests.integration.deadlines.table import ROWS
@@ -15,7 +15,9 @@ pytestmark = pytest.mark.anyio
 
 
 @pytest.fixture(autouse=True)
-def only_the_first_time_of_a_sync_is_stored_before_the_close(monkeypatch):
+def no_timer_begins_a_write_during_the_outage(monkeypatch):
+    """Closing would rightly wait for it. On a busy machine, a row waits for the others as long as these timers."""
+    monkeypatch.setattr(homes, "RECONNECTING_SECONDS", 3600.0)
     monkeypatch.setattr(sync_status, "STORING_SECONDS", 3600.0)
 
 

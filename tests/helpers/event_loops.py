@@ -6,14 +6,13 @@ other tests already run the same code on the other loop.
 """
 
 from collections.abc import Sequence
-from pathlib import Path
 
 import pytest
 
-ONLY_ASYNCIO = [
-    Path(__file__).parents[1] / "integration" / name
+ONLY_ASYNCIO = tuple(
+    f"tests/integration/{name}/"
     for name in ("backups", "nats", "outbox", "postgres", "reaching", "setbacks", "spaces", "views")
-]
+)
 
 trio_only_in_soak = pytest.mark.event_loops("asyncio", pytest.param("trio", marks=pytest.mark.soak))
 """For tests that are so slow that `make slow` runs them on one loop."""
@@ -40,4 +39,4 @@ def _has_loops_in_its_table(test: pytest.Item) -> bool:
 def _loops_of(test: pytest.Item) -> Sequence[object]:
     if marker := test.get_closest_marker("event_loops"):
         return marker.args
-    return ("asyncio",) if any(map(test.path.is_relative_to, ONLY_ASYNCIO)) else ("asyncio", "trio")
+    return ("asyncio",) if test.nodeid.startswith(ONLY_ASYNCIO) else ("asyncio", "trio")

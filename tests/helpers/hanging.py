@@ -10,7 +10,7 @@ import math
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Any
 
 import pytest
@@ -29,12 +29,14 @@ class Watchdog:
         self._test = "", math.inf
         threading.Thread(target=self._watch, name="watchdog of tests", daemon=True).start()
 
-    def pytest_runtest_protocol(self, item: pytest.Item) -> None:
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
         factor = math.inf if FULL else 3 if item.get_closest_marker("soak") else 1
         self._test = item.nodeid, time.monotonic() + factor * SECONDS
-
-    def pytest_runtest_logfinish(self) -> None:
-        self._test = "", math.inf
+        try:
+            return (yield)
+        finally:
+            self._test = "", math.inf
 
     def _watch(self) -> None:
         now, pause = time.monotonic, threading.Event().wait  # tests patch `time`

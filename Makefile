@@ -165,9 +165,10 @@ docs: $(VENV)/.has-docs  ## the documentation site, in site/; a warning fails th
 	$(BIN)/zensical build --strict --clean
 	$(BIN)/python -m tests.architecture.check_built_site
 
-check-all:  ## `check` and `platforms`, then `docs`, which installs another extra into $(VENV)
-	$(MAKE) check platforms
-	$(MAKE) docs
+# Both extras go into $(VENV), so one is installed after the other. With two jobs, `docs` then runs beside `platforms`.
+check-all: $(VENV)/.has-dev  ## `platforms`, `check` and `docs`
+	$(MAKE) $(VENV)/.has-docs
+	$(MAKE) platforms check docs
 
 bench: $(VENV)/.has-unit-tests $(VENV)/.has-bench  ## tables of ratios against peers and physical limits, all in one run
 	$(BIN)/python -m benchmarks $(ARGS)

@@ -74,7 +74,7 @@ def typed(command: str, answers: str, folder: Path) -> str:
     return done.stdout
 
 
-@pytest.mark.soak
+@pytest.mark.soak(seconds=60)
 @pytest.mark.parametrize("first", ["tutorial.md", "offline-application.md"])
 def test_each_command_prints_what_the_page_shows(first: str, tmp_path: Path, caplog) -> None:
     pages = pages_from(first)
